@@ -22,7 +22,8 @@ type BridgeOptions struct {
 	Bridge NewBridge
 	// Link is the way to the external chain, for the configs of the roles.
 	Link Bridge
-	// RPC has the providers of the roles that do not use those of Link, by role.
+	// RPC has the providers of the roles that do not use those of Link, by role. Listeners and approvers need one for
+	// each member, in the order of their numbers.
 	RPC map[string][]string
 }
 
@@ -263,12 +264,18 @@ func (b *bridgeLayout) configs() ([]*Config, error) {
 		}
 		link := b.Link.withDefaults()
 		link.Name = b.Bridge.Name()
-		if urls := b.RPC[r.role]; len(urls) > 0 {
+		number, _ := strconv.Atoi(r.id[len(r.role):])
+		switch urls := b.RPC[r.role]; {
+		case len(urls) == 0:
+		case r.role == RoleSubmitter:
 			link.RPC = urls
+		case number > len(urls):
+			return nil, fmt.Errorf("there is no provider for %s", r.id)
+		default:
+			link.RPC = urls[number-1 : number]
 		}
 		if r.role == RoleSubmitter {
-			link.Rank, _ = strconv.Atoi(r.id[len(RoleSubmitter):])
-			link.Rank--
+			link.Rank = number - 1
 		}
 		// of an interrupted run
 		cfg.Bridges = slices.DeleteFunc(cfg.Bridges, func(o Bridge) bool { return o.Name == link.Name })

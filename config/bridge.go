@@ -18,8 +18,8 @@ import (
 type Bridge struct {
 	// Name is the name of the bridge. The roles wait for one that the chain does not have yet.
 	Name string `json:"name"`
-	// RPC are the URLs of nodes of the external chain. The first that works is used. Approvers should use other
-	// providers than listeners.
+	// RPC are the URLs of nodes of the external chain. A listener or an approver has exactly one. A submitter uses
+	// the first that works.
 	RPC []string `json:"rpc"`
 	// Finality selects the external blocks that count: "finalized", "safe", "latest", or a number of confirmations.
 	Finality string `json:"finality"`
@@ -87,6 +87,10 @@ func (c *Config) validateBridges(p *settings.Problems) {
 	seen := map[string]bool{}
 	for i := range c.Bridges {
 		c.Bridges[i].validate(p, fmt.Sprintf("bridges[%d]", i))
+		if len(c.Bridges[i].RPC) > 1 && (c.HasRole(RoleListener) || c.HasRole(RoleApprover)) {
+			p.Add(fmt.Sprintf("bridges[%d].rpc", i), "(hidden)",
+				"one URL for a listener or an approver: the other members of its group are the backup")
+		}
 		if name := c.Bridges[i].Name; seen[name] {
 			p.Add(fmt.Sprintf("bridges[%d].name", i), name, "each bridge once")
 		}

@@ -59,30 +59,25 @@ type Bridge struct {
 	Delay uint32 `json:"delay,omitempty"`
 	// PausedUntilMs is the end of the chain's newest pause in Unix milliseconds. It may have passed.
 	PausedUntilMs int64 `json:"paused_until_ms,omitempty"`
-	// Moves are those to other contracts, also one that the contract has not made yet.
-	Moves []BridgeMove `json:"moves,omitempty"`
+	// Closed is true if the contract refuses deposits.
+	Closed bool `json:"closed,omitempty"`
 	// Open is the number of open withdrawals.
 	Open      int              `json:"open"`
 	Assets    []BridgeAsset    `json:"assets"`
 	Listeners []BridgeListener `json:"listeners"`
 	Approvers []string         `json:"approvers"`
 	// Disputes has the addresses of the listeners and approvers that see another history in the contract. Stopped is
-	// true while they are a quorum, an asset has a loss, or Unconfirmed is true: then the assets of the bridge do not
-	// move.
+	// true while they are a quorum, an asset has a loss, Unordered has an event, or Unconfirmed is true: then the
+	// assets of the bridge do not move.
 	Disputes []string `json:"disputes,omitempty"`
 	Stopped  bool     `json:"stopped,omitempty"`
-	// Resolutions counts the divergences that were resolved. Deposits to LossAccount cover the loss of the newest one.
+	// Unordered has the events of payments that the chain did not order, until a resolution: the newest 256.
+	Unordered []uint64 `json:"unordered,omitempty"`
+	// Resolutions counts the decided votes of `bridge resolve`. Deposits to LossAccount cover a loss.
 	Resolutions uint64 `json:"resolutions,omitempty"`
 	LossAccount string `json:"loss_account,omitempty"`
 	// Unconfirmed is true until the contract has the keys that have decided the newest one.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
-}
-
-// BridgeMove is a move of a bridge to the contract that has the keys from Version on.
-type BridgeMove struct {
-	Version uint64 `json:"version"`
-	From    string `json:"from"`
-	To      string `json:"to"`
 }
 
 // BridgeCount is the answer of GET /v1/bridges/{name}/count. All of it is of the state after one block.
@@ -105,7 +100,7 @@ type BridgeAsset struct {
 	Open        string `json:"open"`
 	MinWithdraw string `json:"min_withdraw"`
 	Fee         string `json:"fee"`
-	// Loss is the part of a resolved divergence that no account has covered yet.
+	// Loss is the part of undone credits and unordered payments that nothing has covered yet.
 	Loss string `json:"loss,omitempty"`
 	// Limit is how much the contract pays at once in a period of the delay, "0" for no limit.
 	Limit string `json:"limit,omitempty"`
@@ -141,7 +136,7 @@ const (
 	WithdrawalOpen     WithdrawalState = "open"     // approvals are missing
 	WithdrawalApproved WithdrawalState = "approved" // anybody may send the order to the contract
 	WithdrawalPaid     WithdrawalState = "paid"     // the receiver has the amount
-	WithdrawalReturned WithdrawalState = "returned" // refused or stopped: the account has the amount back
+	WithdrawalReturned WithdrawalState = "returned" // not paid: the account has the amount back
 )
 
 // Closed reports whether the state is the last one.

@@ -1,8 +1,6 @@
 package api
 
 import (
-	"slices"
-
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
@@ -46,17 +44,4 @@ type Statement struct {
 	Hash   block.Hash   `json:"hash"`
 	// Signature is that of the approver's key, 64 bytes (EIP-2098).
 	Signature block.Signature `json:"signature"`
-}
-
-// Contracts returns the present contract of the bridge, and then the others of its moves.
-func (b *Bridge) Contracts() []string {
-	all := []string{b.Contract}
-	for _, m := range b.Moves {
-		for _, address := range []string{m.From, m.To} {
-			if !slices.Contains(all, address) {
-				all = append(all, address)
-			}
-		}
-	}
-	return all
 }

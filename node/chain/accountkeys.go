@@ -58,8 +58,12 @@ func (m *KeyMessage) execute(r *execution, ctx *Context) error {
 	if err != nil {
 		return err
 	}
-	if id == now.processor || slices.Contains(now.listeners.PublicKeys, id) ||
-		slices.Contains(now.approvers.PublicKeys, id) {
+	hasRole := id == now.processor || slices.Contains(now.listeners.PublicKeys, id) ||
+		slices.Contains(now.approvers.PublicKeys, id)
+	for i, module := range r.overlay.modules {
+		hasRole = hasRole || module.HasRole(Host{ctx: ctx, module: i}, id)
+	}
+	if hasRole {
 		return errors.New("this account has a role in the chain, and only a rotation replaces its key")
 	}
 	cell, err := r.overlay.account(id)

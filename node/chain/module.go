@@ -36,6 +36,9 @@ type Module interface {
 	// CheckTransfer may refuse that the App transfers an asset, and CheckSupply that it mints or burns one.
 	CheckTransfer(h Host, asset string) error
 	CheckSupply(h Host, asset string) error
+	// HasRole reports whether an account votes in the module, besides the listeners and approvers. Such an account
+	// cannot change its own keys.
+	HasRole(h Host, account PublicKey) bool
 	// Call executes a request of the App, see [Context.Call].
 	Call(h Host, request any) (any, error)
 }

@@ -1,8 +1,6 @@
 package bridge
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -12,7 +10,6 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
@@ -23,12 +20,13 @@ func newBridgeAuditCmd(p *command.Program) *cobra.Command {
 		blocks, asJSON bool
 	)
 	cmd := &cobra.Command{
-		Use:   "audit --api URL[,URL..] | --config FILE --rpc URL [--blocks]",
+		Use:   "audit --api URL[,URL..] | --config FILE --rpc URL[,URL..] [--blocks]",
 		Short: "Compare the assets on the chain with what the contract holds", Args: cobra.NoArgs,
 		Long: "audit has each node sum up all accounts, and compares that, the open withdrawals and the events\n" +
 			"with the contract. It names the events that only one of the chains has. Name nodes of several\n" +
 			"parties, such as an approver: one node can lie. The exit status is 1 if the contract holds too\n" +
-			"little or has another history, or if a node does not answer or has other blocks or sums.",
+			"little, has another history or has paid without an order. It is also 1 if a node or a provider\n" +
+			"does not answer, or differs from the others.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, c, done, err := to.open(cmd, nil)
 			if err != nil {
@@ -82,6 +80,9 @@ func describeAudit(a *bridge.Audit) string {
 			line("  `bridge audit --json` has more events")
 		}
 	}
+	for i := range a.Unordered {
+		line("  NOT ORDERED by the chain: %s", describeBridgeEvent(&a.Unordered[i]))
+	}
 	for i := range a.Assets {
 		x := &a.Assets[i]
 		result := "backed"
@@ -102,117 +103,19 @@ func describeAudit(a *bridge.Audit) string {
 
 func describeBridgeEvent(e *ledger.Event) string {
 	what := fmt.Sprintf("version %d of the keys", e.Version)
+	amount := fmt.Sprintf("%s of token %s", e.Amount, e.Token)
+	if e.Token.IsZero() {
+		amount = fmt.Sprintf("%s wei", e.Amount)
+	}
 	switch {
-	case e.Kind == ledger.KindDeposit && e.Token.IsZero():
-		what = fmt.Sprintf("deposit of %s wei for %s", e.Amount, e.Account)
 	case e.Kind == ledger.KindDeposit:
-		what = fmt.Sprintf("deposit of %s of token %s for %s", e.Amount, e.Token, e.Account)
+		what = fmt.Sprintf("deposit of %s for %s", amount, e.Account)
 	case e.Kind == ledger.KindDone && e.Paid:
-		what = fmt.Sprintf("withdrawal %d is paid", e.Withdrawal)
+		what = fmt.Sprintf("withdrawal %d has paid %s to %s", e.Withdrawal, amount, e.To)
 	case e.Kind == ledger.KindDone:
 		what = fmt.Sprintf("withdrawal %d is not paid", e.Withdrawal)
 	}
 	return fmt.Sprintf("event %d in external block %d, %s", e.ID, e.At, what)
-}
-
-func newBridgeResolveCmd(p *command.Program) *cobra.Command {
-	var (
-		to             externalFlags
-		key, loss      string
-		holderTexts    []string
-		event, earlier uint64
-	)
-	cmd := &cobra.Command{
-		Use:   "resolve --api URL --rpc URL [--key FILE --event N --loss-account ACCOUNT [--holder ACCOUNT ...]]",
-		Short: "Show a divergence between the chain and the contract, or vote to end it", Args: cobra.NoArgs,
-		Long: "resolve shows the events that only one of the chains has, who attested them, and what is missing.\n" +
-			"Use a node and a provider that you trust.\n\n" +
-			"With --key it votes as the processor (keys/bridge.json), a listener or an approver. When two of\n" +
-			"these groups have voted with the same flags, the chain undoes its events from --event on. On a\n" +
-			"bridge with a delay, the approvers must be one of the two. The chain takes each credit back\n" +
-			"from its account and from that account's open withdrawals, then from each --holder, and the\n" +
-			"rest from --loss-account. If that has too little, the assets do not move until a deposit to it\n" +
-			"covers the rest, or a vote without --event names other accounts.\n\n" +
-			"A vote also accepts all earlier resolutions. --earlier is their number by your own records:\n" +
-			"hacked processors and listeners can make one without the approvers.\n\n" +
-			"Replace stolen keys first, with `bridge rotate`.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			ctx, c, done, err := to.open(cmd, nil)
-			if err != nil {
-				return err
-			}
-			defer done()
-			b := c.bridge
-			a, err := bridge.NewAudit(ctx, c.chain, b.Name, c.external)
-			if err != nil {
-				return fmt.Errorf("audit: %w", err)
-			}
-			if err := output.Text(cmd, "%s", describeAudit(a)); err != nil || key == "" {
-				return err
-			}
-			m, err := resolution(a, event, earlier, loss, holderTexts)
-			if err != nil {
-				return err
-			}
-			voter, err := p.LoadWalletKey(key)
-			if err != nil {
-				return err
-			}
-			if _, err := c.chain.NewSender(voter).Send(ctx, m); err != nil {
-				return fmt.Errorf("vote: %w", err)
-			}
-			all, err := c.chain.Bridges(ctx)
-			if err != nil {
-				return err
-			}
-			now, err := findBridge(&all, b.Name)
-			if err != nil {
-				return err
-			}
-			switch {
-			case now.Resolutions != b.Resolutions:
-				return output.Text(cmd, "resolved\n%s", describeBridges(&all))
-			case b.Delay > 0:
-				return output.Text(cmd, "voted: the approvers and one more group have to agree\n")
-			}
-			return output.Text(cmd, "voted: two of three groups have to agree\n")
-		},
-	}
-	to.add(cmd, p)
-	f := cmd.Flags()
-	f.StringVar(&key, "key", "", "key file of the voter (default: do not vote)")
-	f.Uint64Var(&event, "event", 0, "first event that the chain has to undo, as shown without --key")
-	f.Uint64Var(&earlier, "earlier", 0, "number of earlier resolutions of this bridge that the approvers have decided")
-	f.StringVar(&loss, "loss-account", "", "account that loses what cannot be taken back")
-	f.StringArrayVar(&holderTexts, "holder", nil, "account to which a wrong credit was moved; may be repeated")
-	cmd.MarkFlagsRequiredTogether("key", "loss-account")
-	return cmd
-}
-
-// resolution returns the vote of the flags, if the audit has found the same first event, and the chain has
-// no resolution that the voter does not expect (PROTOCOL B29).
-func resolution(a *bridge.Audit, event, earlier uint64, loss string, holders []string) (json.RawMessage, error) {
-	switch d := a.Divergence; {
-	case d == nil && event != 0:
-		return nil, errors.New("--event: the contract has all events of the chain")
-	case d != nil && event != d.Common+1:
-		return nil, fmt.Errorf("--event is %d, but the chains disagree from event %d on", event, d.Common+1)
-	}
-	var accounts []chain.PublicKey
-	for _, text := range append([]string{loss}, holders...) {
-		account, err := chain.ParseAccount(text)
-		if err != nil {
-			return nil, fmt.Errorf("account %q: %w", text, err)
-		}
-		accounts = append(accounts, account)
-	}
-	m := a.Resolution(accounts[0], accounts[1:])
-	if m.Resolutions != earlier {
-		return nil, fmt.Errorf("--earlier is %d, but the chain has executed %d resolutions. A vote accepts what they "+
-			"have taken from accounts: if the approvers have not decided all of them, do not vote", earlier,
-			m.Resolutions)
-	}
-	return json.Marshal(m)
 }
 
 // describeStop returns the lines of `bridge status` about a divergence.
@@ -220,6 +123,9 @@ func describeStop(b *api.Bridge) string {
 	var out strings.Builder
 	if b.Stopped {
 		out.WriteString("  stopped: its assets do not move, see `bridge resolve`\n")
+	}
+	if len(b.Unordered) > 0 {
+		fmt.Fprintf(&out, "  %s\n", bridge.TheftAlarm)
 	}
 	if b.Unconfirmed {
 		out.WriteString("  the last resolution waits until the contract has the keys that have decided it\n")
@@ -229,8 +135,11 @@ func describeStop(b *api.Bridge) string {
 	}
 	for i := range b.Assets {
 		if a := &b.Assets[i]; a.Loss != "" {
-			fmt.Fprintf(&out, "  %s: a loss of %s waits for account %s\n", a.Asset, a.Loss, b.LossAccount)
+			fmt.Fprintf(&out, "  %s: %s are missing\n", a.Asset, a.Loss)
 		}
+	}
+	if b.LossAccount != "" {
+		fmt.Fprintf(&out, "  deposits to account %s cover a loss\n", b.LossAccount)
 	}
 	return out.String()
 }

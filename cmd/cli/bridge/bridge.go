@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -24,7 +25,7 @@ import (
 )
 
 func newBridgeCmd(p *command.Program) *cobra.Command {
-	return withChanged(flagset.Group("bridge", "Move assets between the chain and an external one",
+	return withChanged(flagset.Group("bridge", "Move assets between the chain and an external one (experimental)",
 		newBridgeDeployCmd(p), newBridgeStatusCmd(p), newBridgeAuditCmd(p), newBridgeDepositCmd(p),
 		newBridgeShowCmd(p), newBridgePinCmd(p), newBridgeResolveCmd(p), newBridgeWaitingCmd(),
 		newBridgeRelayCmd(p), newBridgeRotateCmd(p),
@@ -156,6 +157,9 @@ func describeBridges(all *api.Bridges) string {
 		for _, a := range b.Assets {
 			line("  %s: %s in accounts, %s in open withdrawals", a.Asset, a.Supply, a.Open)
 		}
+		if b.Closed {
+			line("  closed to deposits")
+		}
 		out.WriteString(describeStop(b))
 		out.WriteString(describeGuard(b))
 		if b.Version != all.Version {
@@ -196,7 +200,8 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 			"--key is a key file of type secp256k1, whose address pays for the contract. Each submitter needs\n" +
 			"Ether for gas, too.",
 		Example: "  baton bridge deploy --dir cluster --name eth --rpc http://127.0.0.1:8545 --key gas.json --asset " +
-			"ETH=native \\\n    --min-withdraw ETH=10000000000000000",
+			"ETH=native \\\n    --min-withdraw ETH=10000000000000000 --fee ETH=2000000000000000 " +
+			"--limit ETH=5000000000000000000",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			payer, err := p.LoadWalletKey(key)
 			if err != nil {
@@ -205,7 +210,12 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 			if added.Bridge.Assets, err = parseAssets(assets, withdraws, fees); err != nil {
 				return err
 			}
-			if opts.RPC, err = providers.byRole(opts.Link.RPC); err != nil {
+			g, err := p.LoadGenesis(filepath.Join(opts.Dir, "genesis.json"))
+			if err != nil {
+				return err
+			}
+			opts.RPC, err = providers.byRole(opts.Link.RPC, len(g.Listeners.PublicKeys), len(g.Approvers.PublicKeys))
+			if err != nil {
 				return err
 			}
 			if err := limits.applyToNew(&added.Bridge); err != nil {
@@ -256,7 +266,7 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 		"NAME=native for Ether, or NAME=0xADDRESS for an ERC-20 token; may be repeated (required)")
 	f.StringToStringVar(&withdraws, "min-withdraw", nil,
 		"NAME=AMOUNT: smallest withdrawal of an asset; the submitters pay gas for each (required for every asset)")
-	f.StringToStringVar(&fees, "fee", nil, "NAME=AMOUNT: fee of a withdrawal (default: 0)")
+	f.StringToStringVar(&fees, "fee", nil, feeUsage)
 	f.StringVar(&feeTo, "fee-account", "", "account that holds the fees of open withdrawals (default: the processors')")
 	f.Uint32Var(&added.Bridge.PayGas, "pay-gas", 300_000, "gas that the receiver of a payment may use")
 	f.StringVar(&opts.Link.Finality, "finality", "finalized",
@@ -270,13 +280,12 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 	return cmd
 }
 
+const feeUsage = "NAME=AMOUNT: fee of a withdrawal, which pays for its gas, or " + none + " (required for every asset)"
+
 // parseAssets returns the assets of the flags --asset, --min-withdraw and --fee.
 func parseAssets(list []string, withdraws, fees map[string]string) ([]ledger.Asset, error) {
-	amount := func(flag string, by map[string]string, name, def string) (chain.Amount, error) {
-		text, ok := by[name]
-		if !ok {
-			text = def
-		}
+	amount := func(flag string, by map[string]string, name string) (chain.Amount, error) {
+		text := by[name]
 		if text == "" {
 			return chain.Amount{}, fmt.Errorf("%s has no amount for %s: choose one that is worth the gas", flag, name)
 		}
@@ -298,10 +307,17 @@ func parseAssets(list []string, withdraws, fees map[string]string) ([]ledger.Ass
 		if !ok || err != nil {
 			return nil, fmt.Errorf("--asset is %q: want NAME=%s or NAME=0xADDRESS", text, ether)
 		}
-		if a.MinWithdraw, err = amount("--min-withdraw", withdraws, name, ""); err != nil {
+		if a.MinWithdraw, err = amount("--min-withdraw", withdraws, name); err != nil {
 			return nil, err
 		}
-		if a.Fee, err = amount("--fee", fees, name, "0"); err != nil {
+		switch fees[name] {
+		case "":
+			return nil, fmt.Errorf("--fee has no amount for %s, so anybody could use up the submitters' Ether: "+
+				"choose one that is worth the gas, or write %[1]s=%s", name, none)
+		case none:
+			fees[name] = "0"
+		}
+		if a.Fee, err = amount("--fee", fees, name); err != nil {
 			return nil, err
 		}
 		assets = append(assets, a)

@@ -1,6 +1,7 @@
 package bridge
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -11,15 +12,24 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge"
 )
 
-// A vote accepts all earlier resolutions, so the voter has to know their number.
+// A vote accepts all earlier resolutions, so the voter has to know their number. The voter's own audit has to find what
+// the plan undoes.
 func TestResolveCountsEarlierOnes(t *testing.T) {
-	const loss = "0x00000000000000000000000000000000000000aa"
-	if _, err := resolution(&bridge.Audit{}, 0, 0, loss, nil); err != nil {
-		t.Error(err)
-	}
-	_, err := resolution(&bridge.Audit{}, 0, 1, loss, nil)
-	if err == nil || !strings.Contains(err.Error(), "the chain has executed 0 resolutions") {
-		t.Errorf("a vote with another number: %v", err)
+	file := plan{[]plannedVote{{Resolutions: 1, Events: 9, Keep: 5}}}
+	for _, test := range []struct {
+		chain, earlier uint64
+		found          *bridge.Divergence
+		want           string
+	}{
+		{1, 1, &bridge.Divergence{Common: 5}, "<nil>"},
+		{1, 0, &bridge.Divergence{Common: 5}, "the chain has executed 1 resolutions"},
+		{2, 2, nil, "has no resolution 3"},
+		{1, 1, nil, "undoes event 6"},
+		{1, 1, &bridge.Divergence{Common: 6}, "undoes event 6"},
+		{1, 1, &bridge.Divergence{Common: 4}, "keeps event 5"},
+	} {
+		_, err := file.next(&api.Bridge{Resolutions: test.chain}, &bridge.Audit{Divergence: test.found}, test.earlier)
+		clitest.MustHave(t, fmt.Sprint(err), test.want)
 	}
 }
 

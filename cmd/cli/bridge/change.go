@@ -24,6 +24,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
@@ -88,9 +89,6 @@ func bridgeGenesis(cmd *cobra.Command, path string) (*chain.Genesis, error) {
 			return nil, fmt.Errorf("--changed %s: %w", path, err)
 		}
 		ledger.SetBridges(g, f.message().Bridges(ledger.Bridges(g))...)
-		for i := range ledger.Bridges(g) {
-			ledger.Bridges(g)[i].Moves = nil // only the newest contract matters here
-		}
 	}
 	return g, nil
 }
@@ -135,19 +133,16 @@ func confirmToken(cmd *cobra.Command, path string, b *api.Bridge, asset string, 
 	return confirmContract(own, b)
 }
 
-// confirmBridges is confirmContract for a vote for keys: it compares the newest contract of each bridge, and its
+// confirmBridges is confirmContract for a vote for keys: it compares the contract of each bridge, and its
 // tokens, limits and delay. The chain would reject a vote that is made from outdated files.
 func confirmBridges(g *chain.Genesis, all *api.Bridges) error {
 	for _, b := range all.Bridges {
 		own := ledger.Bridges(g).Bridge(b.Name)
-		if own == nil || own.Delay != b.Delay ||
+		if own == nil || own.Delay != b.Delay || own.Closed != b.Closed ||
 			!slices.EqualFunc(own.Assets, b.Assets, func(a ledger.Asset, reported api.BridgeAsset) bool {
 				return a.Token.String() == reported.Token && a.Limit.String() == reported.Limit
 			}) {
-			return fmt.Errorf("the node reports a token, limit or delay of bridge %q, %s", b.Name, notInGenesis)
-		}
-		if n := len(b.Moves); n > 0 {
-			b.Contract = b.Moves[n-1].To
+			return fmt.Errorf("the node reports a token or a setting of bridge %q, %s", b.Name, notInGenesis)
 		}
 		if err := confirmContract(own, &b); err != nil {
 			return err
@@ -173,18 +168,10 @@ func newContractOf(g *chain.Genesis, m *ledger.RotateMessage, code string) (*new
 	if err := m.CheckChange(ledger.Bridges(g)); err != nil {
 		return nil, fmt.Errorf("the change: %w", err)
 	}
-	var n newContract
-	switch c := m.Change; {
-	case c != nil && c.New.Name != "":
-		n.bridge = c.New
-		n.origin.Version = m.Version
-	case c != nil && !c.Contract.IsZero():
-		n.bridge = *ledger.Bridges(g).Bridge(c.Bridge)
-		n.origin.Predecessor = n.bridge.Contract
-		n.bridge.Contract = c.Contract
-	default:
+	if m.Change == nil || m.Change.New.Name == "" {
 		return nil, nil
 	}
+	n := newContract{bridge: m.Change.New, origin: contract.Origin{Version: m.Version}}
 	n.sets = m.Call(&n.bridge).Sets
 	if code != "" {
 		data, err := os.ReadFile(code)
@@ -216,24 +203,12 @@ func (f *setsFile) verify(ctx context.Context, g *chain.Genesis, next uint64, rp
 		return err
 	}
 	defer c.Close()
-	at, err := c.CheckDeployment(ctx, f.DeployedBy, n.origin, n.sets)
-	if err == nil && f.Change.New.Name != "" && at != f.Change.New.Start {
+	at, err := c.CheckDeployment(ctx, n.bridge.Contract, ethwire.Hash(f.DeployedBy), n.origin, n.sets)
+	if err == nil && at != f.Change.New.Start {
 		err = fmt.Errorf("it is in block %d, and start is %d", at, f.Change.New.Start)
 	}
 	if err != nil {
 		return fmt.Errorf("the new contract: %w", err)
-	}
-	if f.Change.New.Name != "" {
-		return nil
-	}
-	old, err := c.At(n.origin.Predecessor).Keys(ctx)
-	switch moved := f.Change.MovedAt; {
-	case err != nil:
-		return fmt.Errorf("read the present contract: %w", err)
-	case moved == 0 && !old.Successor.IsZero():
-		return fmt.Errorf("the present contract has moved to %s already: see `bridge change --moved`", old.Successor)
-	case moved != 0 && (old.Successor != n.bridge.Contract || old.Version != moved):
-		return fmt.Errorf("the present contract has not moved to %s with version %d", n.bridge.Contract, moved)
 	}
 	return nil
 }
@@ -245,23 +220,22 @@ type changeFlags struct {
 	rpc, assets                         []string
 	withdraws, fees                     map[string]string
 	limits                              limitFlags
-	move, moved, newKeys                bool
+	deposits                            string
+	newKeys                             bool
 }
 
 func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 	var c changeFlags
 	cmd := &cobra.Command{
 		Use: "change --api URL --genesis FILE --sets FILE --name NAME --out FILE [--asset NAME=0xTOKEN ...] " +
-			"[--limit NAME=AMOUNT] [--delay DURATION] [--move --rpc URL --key FILE]",
-		Short: "Prepare a further token or bridge, other limits, or the move to a new contract", Args: cobra.NoArgs,
+			"[--limit NAME=AMOUNT] [--delay DURATION] [--deposits closed] [--rpc URL --key FILE]",
+		Short: "Prepare a further token or bridge, other limits, or the end of deposits", Args: cobra.NoArgs,
 		Long: "change writes a file for which two of three groups then vote with `bridge rotate`. --asset adds\n" +
 			"tokens to the bridge --name. If there is none of this name, it adds a bridge, with the fee account\n" +
 			"and the gas of the first one. --limit changes a limit, and --delay the delay of all bridges.\n" +
-			"--move hands the funds and the open withdrawals to a new contract.\n\n" +
-			"A move and a further bridge deploy a contract, for which --key pays. --sets has the keys after\n" +
-			"the change, as for `bridge rotate`. Other keys than the present ones need --new-keys.\n\n" +
-			"--moved is for a move that the contract has made although the chain has taken it back. Then\n" +
-			"--sets is the file of that move, and the chain follows the contract.",
+			"--deposits closed lets a bridge refuse deposits, while its withdrawals go on.\n\n" +
+			"A further bridge needs a contract, for which --key pays. --sets has the keys after the change,\n" +
+			"as for `bridge rotate`. Other keys than the present ones need --new-keys.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if _, err := os.Stat(c.out); err == nil { // before a contract is paid for
 				return fmt.Errorf("--out: %s exists, and may be needed for --changed: choose another file", c.out)
@@ -290,17 +264,13 @@ func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 	flagset.RequireString(cmd, &c.name, "name", "name of the bridge (required)")
 	f.StringArrayVar(&c.assets, "asset", nil, "NAME=native or NAME=0xADDRESS: an asset to add; may be repeated")
 	f.StringToStringVar(&c.withdraws, "min-withdraw", nil, "NAME=AMOUNT: smallest withdrawal of each --asset")
-	f.StringToStringVar(&c.fees, "fee", nil, "NAME=AMOUNT: fee of a withdrawal (default: 0)")
+	f.StringToStringVar(&c.fees, "fee", nil, feeUsage)
 	c.limits.add(cmd, 0)
 	addCode(cmd, &c.code)
-	f.BoolVar(&c.move, "move", false, "move the bridge to a new contract")
+	f.StringVar(&c.deposits, "deposits", "", "closed or open: whether the contract takes deposits")
 	f.BoolVar(&c.newKeys, "new-keys", false, "also replace the present keys by those of --sets")
-	f.BoolVar(&c.moved, "moved", false, "follow the move of --sets, which only the contract has made")
 	f.StringSliceVar(&c.rpc, "rpc", nil, "URL of one or more nodes of the external chain")
 	f.StringVar(&c.key, "key", "", "key file of type secp256k1 that pays for a contract")
-	for _, name := range []string{"move", "asset", "limit", "delay"} {
-		cmd.MarkFlagsMutuallyExclusive("moved", name)
-	}
 	return cmd
 }
 
@@ -318,29 +288,27 @@ func (c *changeFlags) change(ctx context.Context, g *chain.Genesis) (*ledger.Cha
 	if change.Delay, err = c.limits.seconds(); err != nil {
 		return nil, err
 	}
-	placeholder := ethsig.Address{19: 1}
 	if ledger.Bridges(g).Bridge(c.name) != nil {
 		change.Assets = b.Assets
 		if change.Limits, err = c.limits.apply(b.Assets); err != nil {
 			return nil, err
 		}
-		if c.move {
-			change.Contract = placeholder
-		}
-		if c.move || len(change.Assets)+len(change.Limits) > 0 {
+		change.Deposits = c.deposits
+		if c.deposits != "" || len(change.Assets)+len(change.Limits) > 0 {
 			change.Bridge = c.name
 		}
 		return &change, nil
 	}
-	if c.move {
-		return nil, fmt.Errorf("--move: there is no bridge %q; an added one needs --changed", c.name)
+	if c.deposits != "" {
+		return nil, fmt.Errorf("--deposits: there is no bridge %q; an added one needs --changed", c.name)
 	}
 	c.limits.delay = time.Duration(cmp.Or(change.Delay, b.Delay)) * time.Second
 	if err := c.limits.applyToNew(&b); err != nil {
 		return nil, err
 	}
 	b.Name = c.name
-	b.Contract = placeholder
+	b.Contract = ethsig.Address{19: 1}
+	b.Closed = false
 	if b.ChainID, err = evm.ChainID(ctx, c.rpc); err != nil {
 		return nil, fmt.Errorf("--rpc: %w", err)
 	}
@@ -374,15 +342,7 @@ func (c *changeFlags) prepare(cmd *cobra.Command, p *command.Program) (*setsFile
 	if !c.newKeys && !reflect.DeepEqual(&keys, now.Keys) {
 		return nil, fmt.Errorf("--sets %s does not have the present keys: add --new-keys to replace them", c.sets)
 	}
-	earlier := f.Version
 	f.Version = now.Version + 1
-	if c.moved {
-		if f.Change.Contract.IsZero() {
-			return nil, fmt.Errorf("--moved: %s has no move", c.sets)
-		}
-		f.Change.MovedAt = cmp.Or(f.Change.MovedAt, earlier)
-		return f, f.verify(ctx, g, f.Version, c.rpc, c.code)
-	}
 	if cmd.Flags().Changed("delay") && c.limits.delay == 0 {
 		return nil, errors.New("--delay is 0: a delay can be changed, but not removed")
 	}
@@ -413,11 +373,7 @@ func (c *changeFlags) prepare(cmd *cobra.Command, p *command.Program) (*setsFile
 		return nil, fmt.Errorf("deploy: %w", err)
 	}
 	f.DeployedBy = d.Tx
-	if c.move {
-		f.Change.Contract = d.Contract
-	} else {
-		f.Change.New.Contract = d.Contract
-		f.Change.New.Start = d.Block
-	}
+	f.Change.New.Contract = d.Contract
+	f.Change.New.Start = d.Block
 	return f, nil
 }

@@ -32,14 +32,14 @@ type limitFlags struct {
 	limits map[string]string
 }
 
-// noLimit removes a limit.
-const noLimit = "none"
+// none is the value of --limit and --fee for an asset without one.
+const none = "none"
 
 func (f *limitFlags) add(cmd *cobra.Command, delay time.Duration) {
 	cmd.Flags().DurationVar(&f.delay, "delay", delay,
 		"how long new keys and payments above a limit wait, and the period of the limits")
 	cmd.Flags().StringToStringVar(&f.limits, "limit", nil,
-		"NAME=AMOUNT: how much of an asset is paid at once in a period, or "+noLimit+" (default for a new asset)")
+		"NAME=AMOUNT: how much of an asset is paid at once in a period, or "+none+" (required for a new asset)")
 }
 
 // seconds returns the delay.
@@ -52,11 +52,17 @@ func (f *limitFlags) seconds() (uint32, error) {
 
 // apply sets the limits of the given assets. It returns the limits that name other assets, sorted by name.
 func (f *limitFlags) apply(assets []ledger.Asset) (others []ledger.Limit, err error) {
+	for _, a := range assets {
+		if f.limits[a.Asset] == "" {
+			return nil, fmt.Errorf("--limit has no amount for %s, so stolen keys could take all of it at once: "+
+				"choose one, or write %[1]s=%s", a.Asset, none)
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(f.limits)) {
 		var limit chain.Amount
-		if text := f.limits[name]; text != noLimit {
+		if text := f.limits[name]; text != none {
 			if limit, err = chain.ParseAmount(text); err != nil || limit.IsZero() {
-				return nil, fmt.Errorf("--limit of %s is %q: want a whole number above 0, or %s", name, text, noLimit)
+				return nil, fmt.Errorf("--limit of %s is %q: want a whole number above 0, or %s", name, text, none)
 			}
 		}
 		if i := slices.IndexFunc(assets, func(a ledger.Asset) bool { return a.Asset == name }); i >= 0 {
@@ -135,6 +141,8 @@ func describeNewKeys(all *api.Bridges) string {
 		time.UnixMilli(all.NewKeys.DueMs).UTC().Format(time.RFC3339)) + keys + output.Lines("  ", all.NewKeys.Changes)
 }
 
+const notDecided = "voted, but NOT DECIDED: more members have to vote for the same"
+
 // vote sends a member's vote, and prints whether it was the deciding one. decisions are the types of the events that
 // the deciding vote emits.
 func vote(cmd *cobra.Command, f *command.TxFlags, message any, decisions ...string) error {
@@ -146,7 +154,7 @@ func vote(cmd *cobra.Command, f *command.TxFlags, message any, decisions ...stri
 	if err != nil {
 		return command.IgnoreNotSent(err)
 	}
-	result := "voted, but NOT DECIDED: more members have to vote for the same"
+	result := notDecided
 	for _, e := range receipt.Events.List() {
 		if slices.Contains(decisions, e.Type) {
 			result = "decided"
@@ -246,10 +254,10 @@ func newBridgeFeeCmd(p *command.Program) *cobra.Command {
 
 // directFlags are those of `bridge direct`.
 type directFlags struct {
-	genesis, name, contract string
-	key, payer, sets        string
-	rpc, signatures         []string
-	timeout                 time.Duration
+	genesis, name    string
+	key, payer, sets string
+	rpc, signatures  []string
+	timeout          time.Duration
 }
 
 func newBridgeDirectCmd(p *command.Program) *cobra.Command {
@@ -271,7 +279,6 @@ func newBridgeDirectCmd(p *command.Program) *cobra.Command {
 	f := cmd.Flags()
 	flagset.RequireString(cmd, &d.genesis, "genesis", "genesis.json of the chain (required)")
 	flagset.RequireString(cmd, &d.name, "name", "name of the bridge (required)")
-	f.StringVar(&d.contract, "contract", "", "address of the contract (default: that of --genesis)")
 	f.StringVar(&d.sets, "sets", "", "file with the keys for rotate, as in bridge rotate")
 	f.StringVar(&d.payer, "payer", "", "key file of the external account that sends the signed call")
 	f.StringSliceVar(&d.signatures, "signature", nil, "signature of another member; may be repeated")
@@ -283,11 +290,6 @@ func (d *directFlags) run(cmd *cobra.Command, p *command.Program, what string) e
 	g, b, err := ownBridge(cmd, d.genesis, d.name)
 	if err != nil {
 		return err
-	}
-	if d.contract != "" {
-		if b.Contract, err = ethsig.ParseAddress(d.contract); err != nil {
-			return fmt.Errorf("--contract: %w", err)
-		}
 	}
 	key, err := p.LoadWalletKey(d.key)
 	if err != nil {
@@ -306,9 +308,6 @@ func (d *directFlags) run(cmd *cobra.Command, p *command.Program, what string) e
 	defer external.Close()
 	ctx, cancel := context.WithTimeout(cmd.Context(), d.timeout)
 	defer cancel()
-	if err := checkNotMoved(ctx, external); err != nil {
-		return err
-	}
 	order, err := d.order(ctx, external, g, what)
 	if err != nil {
 		return err

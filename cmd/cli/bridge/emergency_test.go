@@ -3,7 +3,6 @@ package bridge
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -20,8 +19,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
-	"github.com/baton-ha/baton/node/modules/bridge/evm"
-	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -45,7 +42,7 @@ func deployBridge(t *testing.T, flags ...string) *deployed {
 	good(t, "init", "--out", dir, "--listeners", "1/1", "--approvers", "1/1", "--submitters", "1")
 	text := good(t, append([]string{
 		"bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", rpc, "--key", d.payer, "--asset", "ETH=native",
-		"--min-withdraw", "ETH=1",
+		"--min-withdraw", "ETH=1", "--fee", "ETH=none", "--limit", "ETH=none",
 	}, flags...)...)
 	clitest.MustHave(t, text, "submitter 0x", "needs Ether", "ETH has no --limit")
 	d.g, err = loadGenesis(d.genesis)
@@ -70,8 +67,8 @@ func (d *deployed) sets(listeners, approvers chain.SignerSet) string {
 	return path
 }
 
-// node returns the URL of a node that reports a version of the keys and a contract, and that must get no transaction.
-func (d *deployed) node(version uint64, contract ethsig.Address) string {
+// node returns the URL of a node that reports a contract, and that must get no transaction.
+func (d *deployed) node(contract ethsig.Address) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/v1/bridges" {
 			d.t.Errorf("the node gets %s %s", r.Method, r.URL)
@@ -81,7 +78,7 @@ func (d *deployed) node(version uint64, contract ethsig.Address) string {
 			Assets: []api.BridgeAsset{{Asset: "ETH", Token: ethsig.Address{}.String(), Limit: "0"}},
 		}
 		keys := bridge.KeysOf(d.g.Processor.Bridge, d.g.Listeners, d.g.Approvers)
-		all := api.Bridges{Version: version, Bridges: []api.Bridge{b}, Keys: &keys}
+		all := api.Bridges{Version: 1, Bridges: []api.Bridge{b}, Keys: &keys}
 		if err := json.NewEncoder(w).Encode(all); err != nil {
 			d.t.Error(err)
 		}
@@ -118,69 +115,52 @@ func TestBridgeDirect(t *testing.T) {
 // A lying node gets no vote for a contract of its choice.
 func TestVotesAreForTheOwnContract(t *testing.T) {
 	d := deployBridge(t)
-	liar := d.node(1, ethsig.Address{1})
+	liar := d.node(ethsig.Address{1})
 	for _, action := range ledger.EmergencyActions() {
 		text := refused(t, d.args(action.String(), "--api", liar, "--key", d.key("listener"))...)
 		clitest.MustHave(t, text, "--genesis does not have it: nothing was sent")
 	}
 }
 
-// The flags of `bridge change` become the change, and --moved needs a contract that has moved.
+// The flags of `bridge change` become the change.
 func TestBridgeChange(t *testing.T) {
 	d := deployBridge(t, "--delay", "0s")
 	old := &ledger.Bridges(d.g)[0]
-	change := func(version uint64, sets string, flags ...string) (args []string, out string) {
+	change := func(sets string, flags ...string) (args []string, out string) {
 		out = filepath.Join(t.TempDir(), "change.json")
-		args = d.args("change", "--api", d.node(version, old.Contract), "--sets", sets, "--out", out, "--key", d.payer)
+		args = d.args("change", "--api", d.node(old.Contract), "--sets", sets, "--out", out, "--key", d.payer)
 		return append(args, flags...), out
 	}
 	present := d.sets(d.g.Listeners, d.g.Approvers)
-	args, _ := change(1, present, "--limit", "ETH=5")
+	args, _ := change(present, "--limit", "ETH=5")
 	clitest.MustHave(t, refused(t, args...), "needs a delay above 0")
 	clitest.MustHave(t, good(t, append(args, "--delay", "1h")...), "the delay becomes 1h0m0s",
 		"asset ETH gets the limit 5")
 	clitest.MustHave(t, refused(t, append(args, "--delay", "2h")...), "exists, and may be needed")
-	args, _ = change(1, d.sets(d.g.Approvers, d.g.Listeners), "--delay", "1h")
+	args, _ = change(d.sets(d.g.Approvers, d.g.Listeners), "--delay", "1h")
 	clitest.MustHave(t, refused(t, args...), "does not have the present keys")
 	good(t, append(args, "--new-keys")...)
 	old.Delay++ // for the node
-	args, _ = change(1, present, "--move")
+	args, _ = change(present, "--deposits", "closed")
 	clitest.MustHave(t, refused(t, args...), "add --changed")
 	old.Delay--
 
-	args, moveFile := change(1, present, "--move")
-	clitest.MustHave(t, good(t, args...), "bridge eth moves with all funds to contract 0x")
-	args, followFile := change(2, moveFile, "--moved")
-	clitest.MustHave(t, refused(t, args...), "has not moved")
+	args, _ = change(present, "--deposits", "closed")
+	clitest.MustHave(t, good(t, args...), "bridge eth is closed to deposits")
 
-	move, err := readSetsFile("--sets", moveFile)
+	args, file := change(present, "--name", "next", "--asset", "ETH2=native", "--min-withdraw", "ETH2=9")
+	clitest.MustHave(t, refused(t, args...), "--fee has no amount for ETH2")
+	args = append(args, "--fee", "ETH2=1")
+	clitest.MustHave(t, refused(t, args...), "--limit has no amount for ETH2")
+	clitest.MustHave(t, good(t, append(args, "--limit", "ETH2=none")...), "bridge next is added")
+	added, err := readSetsFile("--sets", file)
 	noError(t, err)
-	digest := move.message().Digest(d.g.ChainID, old)
-	var signatures []string
-	for _, role := range []string{"listener", "approver"} {
-		key, err := batonProgram().LoadWalletKey(d.key(role))
-		noError(t, err)
-		signatures = append(signatures, fmt.Sprintf("%x", key.Sign(digest)))
+	noError(t, added.verify(t.Context(), d.g, 2, []string{d.rpc, d.rpc}, ""))
+	other, err := launch.ServeDevchain(t.Context(), time.Millisecond)
+	noError(t, err)
+	if added.verify(t.Context(), d.g, 2, []string{d.rpc, other}, "") == nil {
+		t.Error("a contract is accepted that only the first provider has")
 	}
-	order := move.message().Call(old)
-	order.Signatures, err = sortSignatures(digest, signatures)
-	noError(t, err)
-	c, err := evm.New(
-		evm.Config{URLs: []string{d.rpc}, ChainID: devchain.ChainID, Contract: old.Contract, Key: devchain.Key(1)})
-	noError(t, err)
-	defer c.Close()
-	_, err = c.Call(t.Context(), contract.Configure(order))
-	noError(t, err)
-
-	good(t, args...)
-	follow, err := readSetsFile("--sets", followFile)
-	noError(t, err)
-	if follow.Version != 3 || follow.Change.MovedAt != 2 || follow.Change.Contract != move.Change.Contract {
-		t.Errorf("%+v", follow)
-	}
-	clitest.MustHave(t, refused(t, d.args("waiting")...), "has moved to "+move.Change.Contract.String())
-	clitest.MustHave(t, refused(t, d.args("direct", "pause", "--key", d.key("listener"))...), "has moved to")
-	clitest.MustHave(t, good(t, d.args("waiting", "--changed", followFile)...), "nothing waits")
 }
 
 func TestDeployWarnsOfAMinorityOfApprovers(t *testing.T) {
@@ -189,7 +169,7 @@ func TestDeployWarnsOfAMinorityOfApprovers(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "cluster")
 		good(t, "init", "--out", dir, "--listeners", "1/1", "--approvers", approvers, "--submitters", "1")
 		text := good(t, "bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", d.rpc, "--key", d.payer,
-			"--asset", "ETH=native", "--min-withdraw", "ETH=1")
+			"--asset", "ETH=native", "--min-withdraw", "ETH=1", "--fee", "ETH=none", "--limit", "ETH=none")
 		if strings.Contains(text, "are no majority") != warns {
 			t.Errorf("%s: %s", approvers, text)
 		}

@@ -69,6 +69,9 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 			if address, ok := receiver.EVMAddress(); ok && address.String() == b.Contract {
 				return fmt.Errorf("--to: %w: it is the contract of the bridge", chain.ErrNoOwner)
 			}
+			if b.Closed {
+				return fmt.Errorf("bridge %s is closed to deposits: see `bridge status` for another one", b.Name)
+			}
 			if b.Stopped && receiver.String() != b.LossAccount {
 				return fmt.Errorf("bridge %s is stopped: a deposit would wait until `bridge resolve` has ended that",
 					b.Name)
@@ -145,7 +148,7 @@ func newBridgeRelayCmd(p *command.Program) *cobra.Command {
 				tx, sent := c.external.Relay(ctx, id, w.Order.Data)
 				paid, err := c.external.Paid(ctx, id)
 				if err == nil && paid {
-					return c.reportEnding(ctx, cmd, id)
+					return c.reportEnding(ctx, cmd, &w)
 				}
 				if evm.Refused(sent, "TooEarly") {
 					return fmt.Errorf("withdrawal %d is above the limit, and waits for the delay: see `bridge waiting`",

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,32 +20,40 @@ type providerFlags struct {
 
 func (f *providerFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringSliceVar(&f.listener, "listener-rpc", nil, "providers of the listeners (default: --rpc)")
-	flags.StringSliceVar(&f.approver, "approver-rpc", nil, "providers of the approvers (default: --rpc)")
+	flags.StringSliceVar(&f.listener, "listener-rpc", nil, "one provider for each listener (default: the first --rpc)")
+	flags.StringSliceVar(&f.approver, "approver-rpc", nil, "one provider for each approver (default: the first --rpc)")
 	flags.StringSliceVar(&f.submitter, "submitter-rpc", nil, "providers of the submitters (default: --rpc)")
 	flags.BoolVar(&f.same, "allow-same-provider", false,
-		"let listeners and approvers share a provider, which can then take all funds")
+		"let listeners and approvers share providers; one of a quorum of both can take all funds")
 }
 
-// byRole returns the URLs of each role, rpc for a role without its own. It returns an error if listeners and approvers
-// share a provider: that one could invent a deposit, and confirm it too.
-func (f *providerFlags) byRole(rpc []string) (map[string][]string, error) {
-	urls := map[string][]string{
-		config.RoleListener: f.listener, config.RoleApprover: f.approver, config.RoleSubmitter: f.submitter,
-	}
-	for role := range urls {
-		if len(urls[role]) == 0 {
-			urls[role] = rpc
+// byRole returns the URLs of each role: one for each of the listeners and approvers, and a list for the submitters. It
+// returns an error if two voters share a provider, which would then have both votes.
+func (f *providerFlags) byRole(rpc []string, listeners, approvers int) (map[string][]string, error) {
+	urls := map[string][]string{config.RoleSubmitter: f.submitter}
+	users := map[string]string{} // by provider
+	for _, group := range []struct {
+		role    string
+		urls    []string
+		members int
+	}{{config.RoleListener, f.listener, listeners}, {config.RoleApprover, f.approver, approvers}} {
+		if len(group.urls) == 0 && len(rpc) > 0 {
+			group.urls = slices.Repeat(rpc[:1], group.members)
 		}
-	}
-	for _, listener := range urls[config.RoleListener] {
-		for _, approver := range urls[config.RoleApprover] {
-			if name := providerOf(listener); name != "" && name == providerOf(approver) && !f.same {
-				return nil, fmt.Errorf("listeners and approvers both use the provider %s, which could then take all "+
-					"funds: give them different ones with --listener-rpc and --approver-rpc, or add "+
-					"--allow-same-provider", name)
+		if len(group.urls) != group.members {
+			return nil, fmt.Errorf("--%s-rpc has %d URLs: want %d, one for each %[1]s", group.role, len(group.urls),
+				group.members)
+		}
+		for i, url := range group.urls {
+			name := providerOf(url)
+			member := fmt.Sprint(group.role, i+1)
+			if name != "" && users[name] != "" && !f.same {
+				return nil, fmt.Errorf("%s and %s both use the provider %s: give each its own with --listener-rpc and "+
+					"--approver-rpc, or add --allow-same-provider", users[name], member, name)
 			}
+			users[name] = member
 		}
+		urls[group.role] = group.urls
 	}
 	return urls, nil
 }

@@ -105,11 +105,11 @@ func (c *bothChains) readDeposit(ctx context.Context, tx block.Hash) (api.Deposi
 	if c.external == nil {
 		return c.chain.Deposit(ctx, c.bridge.Name, tx)
 	}
-	b, contract, err := c.readBridge(ctx, c.bridge.Name) // it may have moved meanwhile
+	b, _, err := c.readBridge(ctx, c.bridge.Name)
 	if err != nil {
 		return api.Deposit{}, err
 	}
-	return c.external.At(contract).TrackDeposit(ctx, b, tx)
+	return c.external.TrackDeposit(ctx, b, tx)
 }
 
 func (c *bothChains) deposit(ctx context.Context, tx block.Hash) (progress, error) {
@@ -140,7 +140,7 @@ func (c *bothChains) deposit(ctx context.Context, tx block.Hash) (progress, erro
 func (c *bothChains) withdrawal(ctx context.Context, id uint64) (progress, error) {
 	w, err := c.chain.Withdrawal(ctx, c.bridge.Name, id)
 	if err == nil && c.external != nil && w.ExternalBlock > 0 {
-		w.ExternalTx, err = bridge.ExternalTx(ctx, c.external, c.bridge, &w)
+		w.ExternalTx, err = bridge.ExternalTx(ctx, c.external, &w)
 	}
 	p := progress{
 		value: w, text: fmt.Sprintf("withdrawal %d is %s", id, w.State), ended: w.State.Closed(),
@@ -161,16 +161,17 @@ func (c *bothChains) withdrawal(ctx context.Context, id uint64) (progress, error
 	return p, err
 }
 
-// reportEnding prints that the contract has paid a withdrawal after the chain's newest event. It returns an error if
-// the contract has ended it without a payment.
-func (c *bothChains) reportEnding(ctx context.Context, cmd *cobra.Command, id uint64) error {
-	end, err := c.external.Ending(ctx, id, c.bridge.At, math.MaxUint64)
+// reportEnding prints that the contract has paid a withdrawal. It returns an error if the contract has ended it
+// without a payment.
+func (c *bothChains) reportEnding(ctx context.Context, cmd *cobra.Command, w *api.Withdrawal) error {
+	id := w.ID
+	end, err := c.external.Ending(ctx, id, c.bridge.Start, math.MaxUint64)
 	switch {
 	case err != nil:
 		return fmt.Errorf("the contract has ended withdrawal %d, but its result is unknown: %w", id, err)
-	case !end.Paid:
-		return fmt.Errorf("withdrawal %d is not paid (transaction %s): the receiver has refused it, or it was "+
-			"stopped; the amount returns to the account", id, end.Tx)
+	case !end.Pays(c.bridge, w):
+		return fmt.Errorf("withdrawal %d is not paid (transaction %s): the receiver has refused it, it was "+
+			"stopped, or its number was used; the amount returns to the account", id, end.Tx)
 	}
 	return output.Text(cmd, "withdrawal %d is paid by transaction %s\n", id, end.Tx)
 }

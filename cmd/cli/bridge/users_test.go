@@ -43,11 +43,11 @@ func TestSameProvider(t *testing.T) {
 		{"http://[::1]", "http://[::1]"}:                              false,
 	} {
 		f := providerFlags{approver: []string{"https://c.example", pair[1]}}
-		if _, err := f.byRole(pair[:1]); (err != nil) != same {
+		if _, err := f.byRole(pair[:1], 1, 2); (err != nil) != same {
 			t.Errorf("%v: %v", pair, err)
 		}
 		f.same = true
-		if _, err := f.byRole(pair[:1]); err != nil {
+		if _, err := f.byRole(pair[:1], 1, 2); err != nil {
 			t.Errorf("%v with the flag: %v", pair, err)
 		}
 	}
@@ -56,21 +56,24 @@ func TestSameProvider(t *testing.T) {
 func TestDeployWithProviders(t *testing.T) {
 	rpc, err := launch.ServeDevchain(t.Context(), 10*time.Millisecond)
 	noError(t, err)
-	dir := cluster(t, "--listeners", "1/1", "--approvers", "1/1", "--submitters", "1")
+	dir := cluster(t, "--listeners", "1/1", "--approvers", "2/2", "--submitters", "1")
 	keys := t.TempDir()
 	noError(t, writeDevKeys(keys))
 	args := []string{
 		"bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", rpc, "--key", filepath.Join(keys, "account0.json"),
 		"--asset", "ETH=native", "--min-withdraw", "ETH=1", "--listener-rpc", "https://a.example/secret",
-		"--approver-rpc",
+		"--limit", "ETH=5", "--fee", "ETH=none", "--approver-rpc",
 	}
-	text := refused(t, append(args, "https://eu.a.example")...)
+	text := refused(t, append(args, "https://b.example,https://eu.a.example")...)
 	if clitest.MustHave(t, text, "both use the provider a.example"); strings.Contains(text, "secret") {
 		t.Errorf("the error has the path: %s", text)
 	}
-	good(t, append(args, "https://b.example")...)
+	clitest.MustHave(t, refused(t, append(args, "https://b.example")...), "one for each approver")
+	clitest.MustHave(t, refused(t, append(args, "https://b.example,https://b.example")...), "approver1 and approver2")
+	good(t, append(args, "https://b.example,https://c.example")...)
 	for id, want := range map[string]string{
-		"listener1": "https://a.example/secret", "approver1": "https://b.example", "submitter1": rpc,
+		"listener1": "https://a.example/secret", "approver1": "https://b.example", "approver2": "https://c.example",
+		"submitter1": rpc,
 	} {
 		cfg, err := batonProgram().Load(filepath.Join(dir, id, "config.json"))
 		noError(t, err)

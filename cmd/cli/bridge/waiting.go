@@ -47,9 +47,6 @@ func newBridgeWaitingCmd() *cobra.Command {
 			defer external.Close()
 			ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 			defer cancel()
-			if err := checkNotMoved(ctx, external); err != nil {
-				return err
-			}
 			waiting, err := external.Waiting(ctx)
 			if err != nil {
 				return err
@@ -65,15 +62,6 @@ func newBridgeWaitingCmd() *cobra.Command {
 	f.StringVar(&sets, "sets", "", "file with the keys or the change that you expect")
 	f.DurationVar(&timeout, "timeout", 2*time.Minute, "how long to wait for the external chain")
 	return cmd
-}
-
-// checkNotMoved returns an error for a contract that is closed for ever.
-func checkNotMoved(ctx context.Context, external *evm.Client) error {
-	keys, err := external.Keys(ctx)
-	if err == nil && !keys.Successor.IsZero() {
-		err = fmt.Errorf("the contract has moved to %s: add the file of that move with --changed", keys.Successor)
-	}
-	return err
 }
 
 // describeWaiting returns a line for each signed call. expected may be nil.
@@ -100,9 +88,6 @@ func describeWaiting(w *contract.Waiting, b *ledger.Config, expected *setsFile) 
 			if a.Is(m.Call(b)) {
 				what = "the keys of --sets"
 			}
-		}
-		if !a.Successor.IsZero() {
-			what += ", and a move of all funds to " + a.Successor.String()
 		}
 		fmt.Fprintf(&out, "version %d: %s, due at %s, sent by %s\n", a.Version, what, due(a.Until), a.Tx)
 	}

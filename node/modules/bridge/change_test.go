@@ -53,86 +53,6 @@ func (w *world) deployFrom(origin contract.Origin, sets ledger.Sets) (d evm.Depl
 	return d
 }
 
-// orderMove deploys a successor, and has two groups vote for it.
-func (w *world) orderMove() ethsig.Address {
-	w.Helper()
-	w.followState()
-	sets := w.st.Sets(w.bridge())
-	heir := w.deployFrom(contract.Origin{Predecessor: w.bridge().Contract}, sets).Contract
-	w.check(w.change(&ledger.Change{Bridge: testBridge, Contract: heir}))
-	return heir
-}
-
-// The funds, an approved withdrawal and a deposit that the chain has not seen yet all arrive. New keys and a second
-// move follow before the first contract has moved.
-func TestMove(t *testing.T) {
-	w := newWorld(t)
-	w.depositFor(0, w.user, 100)
-	w.deposit(devchain.Token, 70)
-	w.settle(w.approvers...)
-	first := w.bridge().Contract
-	w.must(w.user, ethWithdrawal(w.user, 30))
-	for _, k := range w.approvers {
-		w.try(w.role("approver", k))
-	}
-	second := w.orderMove()
-	w.depositFor(0, w.user, 5)
-	w.check(w.change(nil))
-	sets := w.st.Sets(w.bridge())
-	third := w.deployFrom(contract.Origin{Predecessor: second}, sets).Contract
-	w.check(w.change(&ledger.Change{Bridge: testBridge, Contract: third}))
-	for range 8 {
-		_ = w.step(w.role("submitter", devchain.Key(3))) // a closed contract refuses it
-		w.mine()
-		if a := w.audit(); !a.Backed {
-			t.Fatalf("during the move: %+v", a)
-		}
-		for i := range listeners {
-			w.try(w.role("listener", w.listeners[i]))
-			w.try(w.role("approver", w.approvers[i]))
-		}
-	}
-	w.depositFor(0, w.user, 1)
-	w.settle(w.approvers...)
-	got := []string{
-		w.held(ethsig.Address{}, w.user.Address()), w.held(ethsig.Address{}, third), w.held(devchain.Token, third),
-		w.held(ethsig.Address{}, first), w.held(ethsig.Address{}, second),
-	}
-	if !slices.Equal(got, []string{"30", "76", "70", "0", "0"}) || w.bridge().Contract != third {
-		t.Errorf("%v, contract %s", got, w.bridge().Contract)
-	}
-	w.wantExact()
-}
-
-// inventMove has lying listeners invent a deposit, and then the move that two groups have ordered.
-func (w *world) inventMove(thief *ethsig.PrivateKey) (heir ethsig.Address) {
-	w.Helper()
-	w.depositFor(0, w.user, 100)
-	w.settle(w.approvers...)
-	heir = w.orderMove()
-	w.inventFor(thief, 90)
-	w.lie(ledger.Event{Kind: ledger.KindConfigured, Version: 2})
-	w.must(thief, ethWithdrawal(thief, 90))
-	return heir
-}
-
-// A move does not hide a divergence, and a resolution can undo one.
-func TestInventedMove(t *testing.T) {
-	w := newWorld(t)
-	thief := testKey(t, 70)
-	heir := w.inventMove(thief)
-	w.watch(w.approvers...)
-	if b := w.bridge(); b.Contract != heir || !b.Diverged {
-		t.Fatalf("%+v", b)
-	}
-	w.resolve(testKey(t, 72))
-	w.settle(w.approvers...)
-	if a, b := w.held(ethsig.Address{}, thief.Address()), w.held(ethsig.Address{}, heir); a != "0" || b != "100" {
-		t.Errorf("the thief has %s, and the new contract %s", a, b)
-	}
-	w.wantExact()
-}
-
 // A further bridge begins at the present version of the keys, and gets a further token.
 func TestAddBridgeAndToken(t *testing.T) {
 	w := newWorld(t)
@@ -142,10 +62,10 @@ func TestAddBridgeAndToken(t *testing.T) {
 	sets.Tokens = sets.Tokens[:1]
 	d := w.deployFrom(contract.Origin{Version: 2}, sets)
 	c := w.clientOf(d.Contract, devchain.Key(0))
-	if _, err := c.CheckDeployment(t.Context(), d.Tx, contract.Origin{Version: 2}, sets); err != nil {
+	if _, err := c.CheckDeployment(t.Context(), d.Contract, d.Tx, contract.Origin{Version: 2}, sets); err != nil {
 		t.Error(err)
 	}
-	if _, err := c.CheckDeployment(t.Context(), d.Tx, contract.Origin{Version: 3}, sets); err == nil {
+	if _, err := c.CheckDeployment(t.Context(), d.Contract, d.Tx, contract.Origin{Version: 3}, sets); err == nil {
 		t.Error("another deployment is accepted")
 	}
 	base := ledger.Config{
@@ -156,9 +76,9 @@ func TestAddBridgeAndToken(t *testing.T) {
 	w.check(w.change(&ledger.Change{New: base}))
 	w.check(w.change(&ledger.Change{Bridge: "base", Assets: token}))
 	for want, bad := range map[string]*ledger.Change{
-		"used already":  {Bridge: testBridge, Contract: d.Contract},
-		"appears twice": {Bridge: testBridge, Assets: token},
-		"want either":   {Bridge: testBridge}, "no bridge": {Bridge: "none", Assets: token},
+		"can only become closed": {Bridge: testBridge, Deposits: ledger.DepositsOpen},
+		"appears twice":          {Bridge: testBridge, Assets: token},
+		"want either":            {Bridge: testBridge}, "no bridge": {Bridge: "none", Assets: token},
 	} {
 		if err := w.change(bad); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
@@ -210,8 +130,6 @@ func TestChangeLimitAndDelay(t *testing.T) {
 	for want, bad := range map[string]*ledger.Change{
 		"has this limit already": limit("ETH", 100), "is no asset": limit("GOLD", 1),
 		"delay is the present one": {Delay: 3600}, "at most 2592000": {Delay: 1 << 31},
-		"moved_at needs contract": {Delay: 60, MovedAt: 2},
-		"moved_at is 2":           {Bridge: testBridge, Contract: ethsig.Address{8}, MovedAt: 2},
 	} {
 		if err := w.change(bad); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
@@ -245,39 +163,6 @@ func TestChangeLimitAndDelay(t *testing.T) {
 	}
 }
 
-// The chain takes a move back, but the contract makes it. Watchers report that, and two groups let the chain follow.
-func TestMoveThatIsTakenBackTooLate(t *testing.T) {
-	w := newLimitedWorld(t)
-	old := w.bridge().Contract
-	heir := w.orderMove()
-	move, err := w.st.ConfigureCall(w.bridge())
-	w.check(err)
-	w.submit()
-	w.check(w.change(nil))
-	w.external.Skip(time.Hour)
-	w.mine()
-	w.call(devchain.Key(1), &old, 0, contract.Configure(move))
-	w.call(devchain.Key(1), &heir, 5, contract.Deposit(accountOf(w.user), ethsig.Address{}, chain.NewAmount(5)))
-	w.mine()
-	w.must(w.user, ethWithdrawal(w.user, 30))
-	for i := range listeners {
-		w.try(w.role("listener", w.listeners[i]))
-		w.try(w.role("approver", w.approvers[i]))
-	}
-	if w.watchContract()["bridge_keys_differ"] != 1 {
-		t.Error("no alarm for a contract that has moved without the chain")
-	}
-
-	w.check(w.change(&ledger.Change{Bridge: testBridge, Contract: heir, MovedAt: move.Version}))
-	w.passDelay()
-	w.settle(w.approvers...)
-	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "975"})
-	w.wantExact()
-	if b := w.bridge(); b.Contract != heir || b.Version != 3 || w.watchContract()["bridge_keys_differ"] != 0 {
-		t.Errorf("%+v", b)
-	}
-}
-
 func TestRemoveLimit(t *testing.T) {
 	w := newLimitedWorld(t)
 	w.check(w.change(&ledger.Change{Bridge: testBridge, Limits: []ledger.Limit{{Asset: "ETH"}}}))
@@ -290,4 +175,26 @@ func TestRemoveLimit(t *testing.T) {
 	if held := w.held(ethsig.Address{}, to); held != "500" {
 		t.Errorf("the receiver has %s at once", held)
 	}
+}
+
+// A closed bridge takes no deposits. It still gets new keys, and pays.
+func TestClosedBridge(t *testing.T) {
+	w := newWorld(t)
+	w.depositFor(0, w.user, 100)
+	w.check(w.change(&ledger.Change{Bridge: testBridge, Deposits: ledger.DepositsClosed}))
+	w.approvers = []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61)}
+	w.genesis.Approvers = signerSet(w.approvers)
+	w.check(w.change(nil))
+	w.settle(w.approvers...)
+	w.depositFor(0, w.user, 5)
+	w.must(w.user, ethWithdrawal(w.user, 30))
+	w.settle(w.approvers...)
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "70"})
+
+	w.check(w.change(&ledger.Change{Bridge: testBridge, Deposits: ledger.DepositsOpen}))
+	w.settle(w.approvers...)
+	w.depositFor(0, w.user, 5)
+	w.settle(w.approvers...)
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "75"})
+	w.wantExact()
 }

@@ -13,16 +13,17 @@ import (
 
 func describeDivergence(b *ledger.Bridge, out *api.Bridge) {
 	out.Stopped = b.Stopped()
+	out.Unordered = b.Unordered
 	out.Resolutions = b.Resolutions
 	out.Unconfirmed = b.Unconfirmed != block.Hash{}
-	if b.Resolutions > 0 {
+	if b.LossAccount != (chain.PublicKey{}) {
 		out.LossAccount = b.LossAccount.String()
 	}
 	for _, a := range b.Disputes {
 		out.Disputes = append(out.Disputes, a.String())
 	}
 	for i := range out.Assets {
-		if loss, ok := b.Missing[out.Assets[i].Asset]; ok {
+		if loss, ok := b.Missing[out.Assets[i].Asset]; ok && loss.Sign() > 0 {
 			out.Assets[i].Loss = loss.String()
 		}
 	}

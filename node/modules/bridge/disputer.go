@@ -11,88 +11,86 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// disputer compares the histories of both chains for a listener or an approver, also while that has nothing to do. It
-// disputes the chain's history for as long as they differ (PROTOCOL B20).
-type disputer struct {
-	link  *Link
-	voter *Voter
-	group int // index in [ledger.Pause.NextMs]
-
-	// unverified is the bridge as it was at the time since, when the provider could not confirm its newest event.
-	unverified *ledger.Bridge
-	since      time.Time
-}
-
 // clockSkew is how far the time of external blocks may be ahead of this machine's clock.
 const clockSkew = 5 * time.Minute
 
-// compare is sameHistory, but does not wait for ever. Lying listeners could otherwise keep the newest event in a block
-// that is not final yet, by adding one after the other.
-func (d *disputer) compare(ctx context.Context, b *ledger.Bridge) error {
-	found := sameHistory(ctx, d.link, b)
-	switch old := d.unverified; {
-	case !errors.Is(found, evm.ErrNotFinal):
-		if found == nil {
-			d.unverified = nil
-		}
-		return found
-	case old == nil || old.Resolutions != b.Resolutions:
-		d.unverified = b
-		d.since = time.Now()
-		return found
-	case old.Contract != b.Contract: // the link has left the old one
-		d.unverified = b
-	}
-	guard, err := d.link.External.GuardState(ctx)
+// comparison compares the chain's history of events with the contract's history at a final block (PROTOCOL B6, B10).
+//
+// The chain's newest event need never be final for this provider: deposits can follow each other, and lying listeners
+// can invent one after the other. So the comparison waits for the events of one state, and then takes the next state.
+type comparison struct {
+	confirmed *ledger.Bridge // the newest state whose events the contract has
+	awaited   *ledger.Bridge
+	since     time.Time // when awaited was first compared
+}
+
+// run returns b or an earlier state of the bridge whose events are all final in the contract, or nil if there is none
+// yet. It returns [ErrDiverged] only if the contract contradicts the chain.
+func (c *comparison) run(ctx context.Context, link *Link, b *ledger.Bridge, st *ledger.State) (*ledger.Bridge, error) {
+	final, err := link.External.History(ctx, b.Events, b.Start)
 	if err != nil {
-		return fmt.Errorf("ask for the time of the newest block: %w", err)
+		return nil, fmt.Errorf("read the history of events: %w", err)
 	}
-	err = sameHistory(ctx, d.link, d.unverified)
-	if err == nil {
-		d.unverified = nil
-		return found
+	switch {
+	case c.awaited == nil || c.awaited.Resolutions != b.Resolutions:
+		*c = comparison{awaited: b, since: time.Now()}
+	case c.awaited.Events <= final.Events:
+		*c = comparison{confirmed: c.awaited, awaited: b, since: time.Now()}
 	}
-	if errors.Is(err, evm.ErrNotSeen) && time.Unix(int64(guard.Now), 0).Sub(d.since) > clockSkew {
-		return fmt.Errorf("%w: the provider has blocks that are younger than event %d, but not the event", ErrDiverged,
-			d.unverified.Events)
+	if err := c.contradiction(b, st, final); err != nil {
+		c.confirmed = nil
+		return nil, err
 	}
-	return err
+	if final.Events == b.Events {
+		*c = comparison{confirmed: b, awaited: b, since: time.Now()}
+	}
+	if c.confirmed == nil || c.confirmed.Events > final.Events {
+		return nil, nil
+	}
+	return c.confirmed, nil
+}
+
+func (c *comparison) contradiction(b *ledger.Bridge, st *ledger.State, final evm.History) error {
+	if final.Events > 0 {
+		r, err := st.Record(b.Name, final.Events)
+		if err != nil {
+			return err
+		}
+		if own := r.History(); own != final.Hash {
+			return fmt.Errorf("%w: event %d has history %x there and %x here", ErrDiverged, final.Events, final.Hash,
+				own)
+		}
+	}
+	if final.Events == b.Events {
+		return nil
+	}
+	next, err := st.Record(b.Name, final.Events+1)
+	if err != nil {
+		return err
+	}
+	if next.Event.At <= final.Block || time.Unix(int64(final.Time), 0).Sub(c.since) > clockSkew {
+		return fmt.Errorf("%w: a later final block does not have event %d", ErrDiverged, next.Event.ID)
+	}
+	return nil
+}
+
+// disputer compares the histories of both chains for a listener or an approver, also while that has nothing to do. It
+// disputes the chain's history for as long as they differ (PROTOCOL B20).
+type disputer struct {
+	link    *Link
+	voter   *Voter
+	history comparison
 }
 
 func (d *disputer) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
-	next := pause{poll: true}
-	found := d.compare(ctx, b)
+	confirmed, found := d.history.run(ctx, d.link, b, st)
 	diverged := errors.Is(found, ErrDiverged)
-	switch {
-	case errors.Is(found, evm.ErrNotFinal):
-		return next, nil
-	case found != nil && !diverged: // an outage decides nothing
-		return next, found
-	case diverged != slices.Contains(b.Disputes, d.voter.Key.Address()):
+	decided := diverged || confirmed != nil // not by an outage, or by a provider that is behind
+	if decided && diverged != slices.Contains(b.Disputes, d.voter.Key.Address()) {
 		m := ledger.DisputeMessage{Bridge: b.Name, Resolutions: b.Resolutions, Diverged: diverged}
-		if err := send(ctx, d.voter.Sender, m); err != nil && !redundant(err) {
-			return next, errors.Join(found, err)
+		if err := send(ctx, d.voter.Sender, m); !redundant(err) {
+			found = errors.Join(found, err)
 		}
-	case diverged && b.Diverged: // a quorum sees it, so the group does not use up its pause for one bad provider
-		return next, errors.Join(found, d.pauseContract(ctx, b, st))
 	}
-	return next, found
-}
-
-// pauseContract votes for a pause, unless there is one. So the groups take turns.
-func (d *disputer) pauseContract(ctx context.Context, b *ledger.Bridge, st *ledger.State) error {
-	p, err := st.Pause(b.Name)
-	if err != nil || time.Now().UnixMilli() < max(p.UntilMs, p.NextMs[d.group]) {
-		return err
-	}
-	guard, err := d.link.External.GuardState(ctx)
-	if err != nil {
-		return fmt.Errorf("ask for a pause: %w", err)
-	}
-	err = send(ctx, d.voter.Sender, st.EmergencyVote(b, ledger.EmergencyPause, guard.Round(ledger.EmergencyPause),
-		d.voter.Key))
-	if redundant(err) {
-		return nil
-	}
-	return err
+	return pause{poll: true}, found
 }

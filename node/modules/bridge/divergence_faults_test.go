@@ -5,6 +5,7 @@ package bridge
 import (
 	"testing"
 
+	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -26,8 +27,9 @@ func TestResolveNeedsTwoGroups_Mutation(t *testing.T) {
 	w.ex.Break(ledger.FaultOneGroupResolves)
 	w.depositFor(0, w.user, 100)
 	w.settle(w.approvers...)
-	m := w.audit().Resolution(accountOf(w.user), nil)
+	m := w.propose(w.user)[0]
 	m.Keep--
+	m.Take = ethOf(w.user, 100)
 	for _, k := range w.listeners[:quorum] {
 		w.must(k, m)
 	}
@@ -36,33 +38,28 @@ func TestResolveNeedsTwoGroups_Mutation(t *testing.T) {
 	}
 }
 
-// Without debts, a deposit that a fork has moved counts twice.
-func TestResolveMovedDeposit_Mutation(t *testing.T) {
-	w := newWorld(t)
-	w.ex.Break(ledger.FaultNoDebt)
-	w.forkAfterSpending(testKey(t, 70), false)
-	w.resolve(testKey(t, 72))
-	w.settle(w.approvers...)
-	if got := w.balance(w.user, "ETH"); got != "100" {
-		t.Errorf("the user has %s without the rule", got)
-	}
+// Without the bound, a small loss is a reason to take everything.
+func TestListTakesOnlyTheLoss_Mutation(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.ex.Break(ledger.FaultTakeMore)
+	w.takeAllForALoss()
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: ""})
 }
 
-// If approvers do not compare the history of the new contract, they sign for a credit invented before the move.
-func TestInventedMove_Mutation(t *testing.T) {
-	w := newWorld(t)
-	w.inventMove(testKey(t, 70))
-	follow := w.changeLink
-	w.changeLink = func(l *Link) {
-		follow(l)
-		l.faults = faults{FaultAnyHistory}
+// Without the comparison a theft stops nothing, and without the marks a withdrawal stays open for ever.
+func TestUnorderedPayment_Mutation(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.ex.Break(ledger.FaultAnyPayment)
+	w.steal(1, 50)
+	if w.settle(); w.bridge().Stopped() {
+		t.Error("the bridge stops without the rule")
 	}
-	l := w.role("approver", w.approvers[0])
-	w.check(l.follow(t.Context(), w.bridge()))
-	l.checked = true
-	w.try(l)
-	if open, err := w.st.Withdrawal(testBridge, 1); err != nil || len(open.Approvals) != 1 {
-		t.Errorf("without the rule: %+v, %v", open, err)
+	w = newLimitedWorld(t)
+	w.ex.Break(ledger.FaultUsedNumber)
+	w.takeAllForALoss()
+	w.must(w.user, ethWithdrawal(w.user, 10))
+	if w.submit(); w.held(ethsig.Address{}, w.user.Address()) != "0" {
+		t.Error("the withdrawal is paid without the rule")
 	}
 }
 
@@ -82,19 +79,5 @@ func TestResolveNeedsTheApprovers_Mutation(t *testing.T) {
 	w.ex.Break(ledger.FaultResolveWithRetiredKeys)
 	if got := w.loot(w.burgleWithRetiredApprovers()); got != "90" {
 		t.Errorf("with retired approvers, the thief has %s", got)
-	}
-}
-
-// If a watcher follows the chain's moves, hacked processors and listeners announce keys without an alarm.
-func TestWatcherStaysWithTheFunds_Mutation(t *testing.T) {
-	w := newLimitedWorld(t)
-	w.followState()
-	follow := w.changeLink
-	w.changeLink = func(l *Link) {
-		follow(l)
-		l.faults = faults{FaultAnyMove}
-	}
-	if got := w.announceBehindADecoy(); len(got) == 0 || got["bridge_new_keys_seconds"] != 0 {
-		t.Errorf("without the rule: %v", got)
 	}
 }

@@ -2,10 +2,13 @@ package bridge
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"math/big"
 	"net/http"
 	"net/http/httptest"
@@ -13,6 +16,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -33,7 +37,7 @@ func (w *world) check(err error) {
 	}
 }
 
-// BridgeCount, UnprovenState and Withdrawal implement [AuditedNode].
+// BridgeCount and UnprovenState implement [AuditedNode].
 func (w *world) BridgeCount(ctx context.Context, name string) (api.BridgeCount, error) {
 	b, err := w.st.Bridge(name)
 	w.check(err)
@@ -45,12 +49,34 @@ func (w *world) UnprovenState(_ context.Context, key []byte) (client.StateEntry,
 	return client.StateEntry{Value: value}, err
 }
 
-func (w *world) Withdrawal(_ context.Context, name string, id uint64) (api.Withdrawal, error) {
-	open, err := w.st.Withdrawal(name, id)
-	if open == nil {
-		return api.Withdrawal{ID: id}, err
+// accounts implements [Accounts].
+type accounts struct{ *world }
+
+func (w accounts) Withdrawals(ctx context.Context, name string, q api.WithdrawalQuery) (api.Withdrawals, error) {
+	return w.world.Withdrawals(ctx, name, q, false)
+}
+
+func (w accounts) Account(_ context.Context, key ed25519.PublicKey) (client.Account, error) {
+	a, err := w.st.Account(chain.PublicKey(key))
+	return client.Account{Balances: a.Balances}, err
+}
+
+func (w accounts) AppEvents(_ context.Context, from block.Height, _ client.AppFilter,
+) iter.Seq2[*api.BlockEvents, error] {
+	return func(yield func(*api.BlockEvents, error) bool) {
+		out := &api.BlockEvents{Height: w.st.Height()}
+		for h := from; h <= out.Height; h++ {
+			events, kept := w.events[h]
+			if !kept {
+				yield(nil, api.NotFound("pruned"))
+				return
+			}
+			for _, e := range cmp.Or(events, &block.Events{}).List {
+				out.Events = append(out.Events, api.TxEvent{AppEvent: api.AppEvent{Type: e.Type, Fields: e.Fields}})
+			}
+		}
+		yield(out, nil)
 	}
-	return api.Withdrawal{ID: id, Asset: open.Asset, Amount: open.Amount.String()}, nil
 }
 
 func (w *world) audit() *Audit {
@@ -113,15 +139,35 @@ func (w *world) watch(keys ...*ethsig.PrivateKey) {
 	}
 }
 
-// resolve has the processor and the approvers vote for what an audit finds.
-func (w *world) resolve(loss *ethsig.PrivateKey, holders ...chain.PublicKey) {
+func (w *world) propose(loss *ethsig.PrivateKey) []ledger.ResolveMessage {
 	w.Helper()
-	m := w.audit().Resolution(accountOf(loss), holders)
+	votes, err := w.audit().Propose(w.Context(), accounts{w}, accountOf(loss))
+	w.check(err)
+	return votes
+}
+
+// decide has the processor and the approvers vote.
+func (w *world) decide(m ledger.ResolveMessage) {
+	w.Helper()
 	for _, k := range slices.Concat(w.approvers[:quorum], []*ethsig.PrivateKey{w.processor}) {
 		w.must(k, m)
 	}
 	w.watch(slices.Concat(w.listeners, w.approvers)...)
-	w.resume()
+}
+
+// resolve decides the votes of a proposal. The roles work between them.
+func (w *world) resolve(loss *ethsig.PrivateKey) {
+	w.Helper()
+	for i, m := range w.propose(loss) {
+		if i > 0 && !w.bridge().Diverged {
+			w.settle(w.approvers...)
+		}
+		w.decide(m)
+	}
+}
+
+func ethOf(of *ethsig.PrivateKey, amount uint64) []ledger.Holding {
+	return []ledger.Holding{{Account: accountOf(of), Asset: "ETH", Amount: chain.NewAmount(amount)}}
 }
 
 func (w *world) guardState() evm.GuardState {
@@ -129,31 +175,6 @@ func (w *world) guardState() evm.GuardState {
 	g, err := w.clientOf(w.bridge().Contract, nil).GuardState(w.Context())
 	w.check(err)
 	return g
-}
-
-// resume ends a pause on both chains.
-func (w *world) resume() {
-	w.Helper()
-	submit := func() {
-		_ = w.step(w.role("submitter", devchain.Key(3))) // the contract may refuse payments
-		w.mine()
-	}
-	for range 10 { // a fork makes the contract's earlier rounds come again
-		submit()
-		p, err := w.st.Pause(testBridge)
-		w.check(err)
-		g := w.guardState()
-		if p.UntilMs == 0 && !g.Paused() {
-			return
-		}
-		for _, k := range slices.Concat(w.listeners[1:], w.approvers[1:]) {
-			vote := w.st.EmergencyVote(w.bridge(), ledger.EmergencyResume, g.Pauses, k)
-			if err := send(w.Context(), account{w, k}, vote); !redundant(err) {
-				w.check(err)
-			}
-		}
-	}
-	w.Fatal("the pause does not end")
 }
 
 // lie has a quorum of listeners attest the next event.
@@ -226,8 +247,8 @@ func TestResolveInventedDeposit(t *testing.T) {
 	w.watch(w.approvers[:quorum]...)
 	w.try(w.role("submitter", devchain.Key(3)))
 	w.mine()
-	if g := w.guardState(); !g.Paused() {
-		t.Error("the contract takes deposits")
+	if g := w.guardState(); g.Pauses > 0 {
+		t.Error("a group has used up its pause")
 	}
 	a := w.audit()
 	if d := a.Divergence; a.Backed || d == nil || d.Common != 3 || len(d.OnChain) != 1 || len(d.OnContract) != 1 ||
@@ -236,7 +257,7 @@ func TestResolveInventedDeposit(t *testing.T) {
 		t.Fatalf("%+v %+v", a, d)
 	}
 
-	w.resolve(fund, accountOf(helper))
+	w.resolve(fund)
 	w.settle(w.approvers...)
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "107", fund: "20", thief: "", helper: ""})
 	w.wantExact()
@@ -258,13 +279,16 @@ func (w *world) forkAfterSpending(shop *ethsig.PrivateKey, forget bool) {
 	w.watch(w.listeners...)
 }
 
-// The loss account has too little. Nothing is paid until a deposit to it covers the rest.
+// The voters spare the shop, and the loss account has too little.
+// Nothing is paid until a deposit to it covers the rest.
 func TestResolveLostDeposit(t *testing.T) {
 	w := newWorld(t)
 	shop, fund := testKey(t, 70), testKey(t, 72)
 	w.depositFor(1, fund, 25)
 	w.forkAfterSpending(shop, true)
-	w.resolve(fund)
+	m := w.propose(fund)[0]
+	m.Take = slices.Concat(ethOf(w.user, 40), ethOf(fund, 25))
+	w.decide(m)
 	if b := w.bridge(); b.Diverged || b.Missing["ETH"].String() != "35" || w.audit().Assets[0].Missing != "35" {
 		t.Fatalf("%+v", b.Divergence)
 	}
@@ -275,24 +299,25 @@ func TestResolveLostDeposit(t *testing.T) {
 	w.settle(w.approvers...)
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "", shop: "60", fund: "5"})
 	w.wantExact()
-	w.depositFor(0, w.user, 70) // repays the loss account
-	w.settle(w.approvers...)
-	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "10", fund: "65"})
-	w.wantExact()
 }
 
-// A deposit that a fork moves into another block counts once.
+// A deposit that a fork moves behind another one counts once, and costs nobody anything.
 func TestResolveMovedDeposit(t *testing.T) {
 	w := newWorld(t)
 	shop, fund := testKey(t, 70), testKey(t, 72)
+	w.forkAfterSpending(shop, true)
 	w.depositFor(1, fund, 25)
-	w.forkAfterSpending(shop, false)
-	if a := w.audit(); a.Divergence == nil || a.Assets[0].Missing != "0" {
-		t.Errorf("%+v", a)
-	}
+	w.depositFor(0, w.user, 100)
 	w.resolve(fund)
 	w.settle(w.approvers...)
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "40", shop: "60", fund: "25"})
+	w.wantExact()
+}
+
+// A fork that keeps the order of the events is no divergence.
+func TestForkWithTheSameEvents(t *testing.T) {
+	w := newWorld(t)
+	w.forkAfterSpending(testKey(t, 70), false)
 	w.wantExact()
 }
 
@@ -302,7 +327,9 @@ func TestResolveInventedPayment(t *testing.T) {
 	w.depositFor(0, w.user, 100)
 	w.settle(w.approvers...)
 	w.must(w.user, ethWithdrawal(w.user, 30))
-	w.lie(ledger.Event{Kind: ledger.KindDone, Withdrawal: 1, Paid: true})
+	w.lie(ledger.Event{
+		Kind: ledger.KindDone, Withdrawal: 1, Paid: true, To: w.user.Address(), Amount: chain.NewAmount(30),
+	})
 	w.watch(w.approvers...)
 	w.resolve(testKey(t, 72))
 	w.settle(w.approvers...)
@@ -317,8 +344,8 @@ func TestResolveNeedsTwoGroups(t *testing.T) {
 	w := newWorld(t)
 	w.settle(w.approvers...)
 	w.inventFor(w.user, 5)
-	m := w.audit().Resolution(accountOf(w.user), nil)
-	other := w.audit().Resolution(accountOf(w.processor), nil)
+	m := w.propose(w.user)[0]
+	other := w.propose(w.processor)[0]
 	for _, k := range slices.Concat(w.listeners, w.approvers[:quorum-1]) {
 		w.must(k, m)
 	}

@@ -1,4 +1,4 @@
-// Package bridge has the roles that connect a chain with the contract of an external one.
+// Package bridge has the roles that connect a chain with the contract of an external one. It is experimental.
 //
 //	external chain --events--> listener  --attest-->  chain      a quorum of equal votes credits a deposit
 //	chain --open withdrawals--> approver --approve--> chain      a quorum of signatures makes a withdrawal ready
@@ -16,7 +16,7 @@
 //
 // # Parts
 //
-// [Roles] runs one loop for each role and bridge, and one that reports pauses and delays of the contract.
+// [Roles] runs one loop for each role and bridge, and one that reports pauses, delays and losses of the contract.
 // A loop reads the chain through the node in its process, which
 // implements [Chain], and the contract through [External], which package evm implements.
 package bridge

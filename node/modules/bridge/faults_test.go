@@ -26,17 +26,12 @@ func TestInventedDepositsCannotLeave_Mutation(t *testing.T) {
 	}
 }
 
-// If approvers do not ask for paid numbers, the second withdrawal of a number is ready, and can never be paid.
-func TestPaidNumberIsNotApprovedAgain_Mutation(t *testing.T) {
+// If a confirmed earlier state is enough for all withdrawals, approvers sign for an invented credit.
+func TestStricterFinality_Mutation(t *testing.T) {
 	w := newWorld(t)
-	w.changeLink = func(l *Link) { l.faults = faults{FaultPaidNumber} }
-	w.reuseNumber()
-	for _, k := range w.approvers[:quorum] {
-		w.try(w.role("approver", k))
-	}
-	if list, err := w.st.Withdrawals(testBridge, 0, 10); err != nil || len(list) != 1 ||
-		len(list[0].Approvals) != quorum {
-		t.Errorf("without the rule: %+v, %v", list, err)
+	w.changeLink = func(l *Link) { l.faults = faults{FaultUnconfirmed} }
+	if _, invented := w.approveInATrickle(); invented != 1 {
+		t.Errorf("%d approvals without the rule", invented)
 	}
 }
 

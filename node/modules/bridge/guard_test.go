@@ -52,8 +52,12 @@ func (w *world) watchAs(role string, key *ethsig.PrivateKey) map[string]float64 
 	w.Helper()
 	loops := w.roles(role, key).loops
 	l := loops[len(loops)-1]
+	l.link.Poll = 0 // this node has caught up
 	w.try(l)
 	metrics := map[string]float64{}
+	if surplus := l.step.(*watcher).surplus.Load(); surplus != nil {
+		metrics["bridge_surplus"] = (*surplus)["ETH"]
+	}
 	l.step.(*watcher).collect(func(name, _ string, v float64, _ string) { metrics[name] = v })
 	return metrics
 }
@@ -343,21 +347,5 @@ func TestFailingRoleIsAProblem(t *testing.T) {
 		if got := s.Examine(time.Now().Add(test.after)); len(got) != test.want {
 			t.Errorf("%v for %v: %v", test.err, test.after, got)
 		}
-	}
-}
-
-// One listener votes for the first round of the successor while the chain has the old contract. The successor would
-// refuse each signed call with that signature, and so stay in this round.
-func TestVoteBeforeAMoveSpoilsNoPause(t *testing.T) {
-	w := newWorld(t)
-	w.settle(w.approvers...)
-	heir := w.orderMove()
-	w.must(w.listeners[2], w.st.EmergencyVote(w.bridge(), ledger.EmergencyPause, 1, w.listeners[2]))
-	w.submit()
-	w.settle(w.approvers...)
-	w.must(w.processor, w.st.EmergencyVote(w.bridge(), ledger.EmergencyPause, w.guardState().Pauses, w.processor))
-	w.submit()
-	if g := w.guardState(); w.bridge().Contract != heir || !g.Paused() {
-		t.Errorf("contract %s has %+v", w.bridge().Contract, g)
 	}
 }

@@ -47,42 +47,6 @@ func TestRetiredApproversCannotResolve(t *testing.T) {
 	}
 }
 
-// announceBehindADecoy has hacked processors and listeners move the chain to a quiet contract of their own, and then
-// announce keys in the true one. It returns the metrics of a watcher.
-func (w *world) announceBehindADecoy() map[string]float64 {
-	w.Helper()
-	sets := w.st.Sets(w.bridge())
-	decoy := w.deployFrom(contract.Origin{Version: 2}, sets).Contract
-	w.check(w.change(&ledger.Change{Bridge: testBridge, Contract: decoy}))
-	w.passDelay()
-	w.lie(ledger.Event{Kind: ledger.KindConfigured, Version: 2})
-	w.rotateDirectly(testKey(w.T, 60), testKey(w.T, 61))
-	return w.watchAs("submitter", devchain.Key(3))
-}
-
-func TestWatcherStaysWithTheFunds(t *testing.T) {
-	w := newLimitedWorld(t)
-	w.followState()
-	got := w.announceBehindADecoy()
-	if got["bridge_new_keys_seconds"] == 0 || got["bridge_keys_differ"] != 1 {
-		t.Errorf("metrics %v", got)
-	}
-
-	w = newLimitedWorld(t)
-	w.orderMove()
-	w.submit()
-	w.passDelay()
-	w.submit()
-	for _, k := range w.listeners {
-		w.try(w.role("listener", k))
-	}
-	w.withdraw(ethsig.Address{1}, "ETH", 500)
-	w.submit()
-	if got := w.watchContract(); got["bridge_held_seconds"] == 0 || got["bridge_keys_differ"] != 0 {
-		t.Errorf("metrics after a true move: %v", got)
-	}
-}
-
 // cutOff is a node to which the processors send nothing.
 type cutOff struct{ *world }
 
@@ -135,18 +99,6 @@ func TestTwoChainsOfHackedProcessors(t *testing.T) {
 		if got := w.held(ethsig.Address{}, thief.Address()); got != want {
 			t.Errorf("approvers %v on the second chain: the thief has %s", second, got)
 		}
-	}
-}
-
-// Each change of the contract rewrites all open withdrawals, so lying listeners must not be able to repeat one.
-func TestInventedVersionsMoveOnce(t *testing.T) {
-	w := newWorld(t)
-	heir := w.inventMove(testKey(t, 70))
-	w.lie(ledger.Event{Kind: ledger.KindConfigured, Version: 1})
-	r, err := w.st.Record(testBridge, w.bridge().Events)
-	w.check(err)
-	if b := w.bridge(); b.Contract != heir || r.Version() != 2 {
-		t.Errorf("contract %s, version %d", b.Contract, r.Version())
 	}
 }
 

@@ -46,6 +46,7 @@ type world struct {
 
 	nowMs      int64 // the clock of the baton chain
 	submitted  int
+	events     map[block.Height]*block.Events
 	unexecuted error // the result of CheckExecuted
 
 	finality   string      // of the clients, the default if empty
@@ -71,7 +72,7 @@ func newWorld(t *testing.T, others ...ledger.Config) *world {
 // newWorldWith is newWorld with a change of the genesis file.
 func newWorldWith(t *testing.T, change func(*chain.Genesis)) *world {
 	t.Helper()
-	w := &world{T: t, processor: testKey(t, 1), user: testKey(t, 2)}
+	w := &world{T: t, processor: testKey(t, 1), user: testKey(t, 2), events: map[block.Height]*block.Events{}}
 	var err error
 	if w.external, err = devchain.New(devchain.Config{}); err != nil {
 		t.Fatal(err)
@@ -196,7 +197,9 @@ func (w *world) Withdrawals(_ context.Context, name string, q api.WithdrawalQuer
 	open, err := w.st.Withdrawals(name, q.After, q.Limit)
 	var out api.Withdrawals
 	for i := range open {
-		x := api.Withdrawal{ID: open[i].ID}
+		x := api.Withdrawal{
+			ID: open[i].ID, Account: open[i].Account.String(), Asset: open[i].Asset, Amount: open[i].Amount.String(),
+		}
 		if order, ok := w.st.PaymentCall(b, &open[i], w.processor); ok {
 			x.Order = &api.Order{Data: contract.Withdraw(order)}
 		}
@@ -234,6 +237,7 @@ func (a account) Send(_ context.Context, messages ...json.RawMessage) (api.Recei
 		return api.Receipt{}, api.Rejected(results[0].Err.Message)
 	}
 	a.w.setState(next, nil)
+	a.w.events[next.Height()] = next.Events()
 	return api.Receipt{Hash: raw.Hash(), Height: b.Header.Height}, nil
 }
 

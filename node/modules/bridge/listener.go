@@ -2,13 +2,11 @@ package bridge
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -17,8 +15,9 @@ const batch = 256
 
 // listener attests final events of the contract.
 type listener struct {
-	link  *Link
-	voter *Voter
+	link    *Link
+	voter   *Voter
+	history comparison
 
 	seen atomic.Uint64 // newest final event of the contract
 }
@@ -27,13 +26,10 @@ func (l *listener) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 	if err := l.voter.check("listener", st.Sets(b).Listeners); err != nil {
 		return pause{}, err
 	}
-	switch err := sameHistory(ctx, l.link, b); {
-	case errors.Is(err, evm.ErrNotFinal): // other listeners are ahead
-		return pause{poll: true}, nil
-	case err != nil:
-		return pause{}, err
+	if confirmed, err := l.history.run(ctx, l.link, b, st); confirmed != b { // or other listeners are ahead
+		return pause{poll: true}, err
 	}
-	events, err := l.link.External.Events(ctx, b.Events, max(b.At, b.Start), batch)
+	events, err := l.link.External.Events(ctx, b.Events, b.Start, batch)
 	if err != nil {
 		return pause{}, fmt.Errorf("read events: %w", err)
 	}
@@ -56,19 +52,4 @@ func (l *listener) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 		err = nil // executed meanwhile
 	}
 	return next, err
-}
-
-// sameHistory returns [ErrDiverged] if the contract's running hash of all events differs from the chain's hash, and
-// [evm.ErrNotFinal] if the provider does not have the chain's newest event yet.
-func sameHistory(ctx context.Context, link *Link, b *ledger.Bridge) error {
-	history, err := link.External.History(ctx, b.Events, b.At)
-	switch {
-	case errors.Is(err, evm.ErrNoEvent):
-		return fmt.Errorf("%w: event %d: %w", ErrDiverged, b.Events, err)
-	case err != nil:
-		return fmt.Errorf("read the history of events: %w", err)
-	case history != b.History:
-		return fmt.Errorf("%w: event %d has history %x there and %x here", ErrDiverged, b.Events, history, b.History)
-	}
-	return nil
 }

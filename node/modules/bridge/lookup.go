@@ -88,31 +88,20 @@ func (l *Lookup) Deposit(ctx context.Context, b *api.Bridge, tx block.Hash) (d a
 // ExternalTx implements a part of [server.Bridges].
 func (l *Lookup) ExternalTx(ctx context.Context, b *api.Bridge, w *api.Withdrawal) (tx string, err error) {
 	err = l.ask(ctx, b, func(ctx context.Context, c *evm.Client) error {
-		tx, err = ExternalTx(ctx, c, b, w)
+		tx, err = ExternalTx(ctx, c, w)
 		return err
 	})
 	return tx, err
 }
 
-// ExternalTx returns the transaction that has closed a withdrawal. It returns an error if the contract has not done
-// what the chain reports.
-func ExternalTx(ctx context.Context, c *evm.Client, b *api.Bridge, w *api.Withdrawal) (string, error) {
-	var problems error
-	for _, text := range b.Contracts() {
-		contract, err := ethsig.ParseAddress(text)
-		if err != nil {
-			return "", err
-		}
-		end, err := c.At(contract).Ending(ctx, w.ID, w.ExternalBlock, w.ExternalBlock)
-		if problems = errors.Join(problems, err); err != nil {
-			continue
-		}
-		if end.Paid != (w.State == api.WithdrawalPaid) {
-			return "", errors.New("the contract has another result than the chain, in transaction " + end.Tx)
-		}
-		return end.Tx, nil
+// ExternalTx returns the transaction that has closed a withdrawal. It returns an error if only the chain reports a
+// payment. The transaction of a returned withdrawal may have paid a thief under the same number.
+func ExternalTx(ctx context.Context, c *evm.Client, w *api.Withdrawal) (string, error) {
+	end, err := c.Ending(ctx, w.ID, w.ExternalBlock, w.ExternalBlock)
+	if err == nil && w.State == api.WithdrawalPaid && !end.Paid {
+		return "", errors.New("the contract has another result than the chain, in transaction " + end.Tx)
 	}
-	return "", problems
+	return end.Tx, err
 }
 
 // Statement implements a part of [server.Bridges].

@@ -30,13 +30,6 @@ func (w *world) described() *api.Bridge {
 	}
 }
 
-// moved returns a bridge after a move to another contract.
-func moved(b *api.Bridge) *api.Bridge {
-	b.Moves = []api.BridgeMove{{From: b.Contract, To: ethsig.Address{6}.String()}}
-	b.Contract = b.Moves[0].To
-	return b
-}
-
 // depositTx deposits 100 ETH for the user, and returns the transaction.
 func (w *world) depositTx() block.Hash {
 	w.Helper()
@@ -86,9 +79,6 @@ func TestStatesOfADeposit(t *testing.T) {
 		t.Errorf("%d blocks were left, and %d after four more", left, now)
 	}
 
-	if d, err := w.lookup().Deposit(t.Context(), moved(w.described()), tx); err != nil || len(d.Amounts) != 1 {
-		t.Errorf("a deposit into the contract before a move: %+v, %v", d, err)
-	}
 	other := w.described()
 	other.Contract = ethsig.Address{7}.String()
 	if d, err := w.lookup().Deposit(t.Context(), other, tx); err != nil || d.State != api.DepositFailed {
@@ -122,11 +112,8 @@ func TestEndOfAWithdrawal(t *testing.T) {
 			t.Errorf("withdrawal %d: %q, %v", id, tx, err)
 		}
 		seen[tx] = true
-		if again, err := w.lookup().ExternalTx(t.Context(), moved(w.described()), closed); err != nil || again != tx {
-			t.Errorf("withdrawal %d after a move: %q, %v", id, again, err)
-		}
 		closed.State = api.WithdrawalPaid
-		if _, err := ExternalTx(t.Context(), w.client(nil), w.described(), closed); (err == nil) != end.Paid {
+		if _, err := ExternalTx(t.Context(), w.client(nil), closed); (err == nil) != end.Paid {
 			t.Errorf("withdrawal %d as a paid one: %v", id, err)
 		}
 	}

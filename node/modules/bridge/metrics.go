@@ -61,8 +61,9 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 		emit(prometheus.CounterValue, "bridge_rpc_errors_total",
 			"Steps that have failed, usually because of a provider.", float64(counts.failed.Load()), name)
 		gauge("bridge_events", "Newest event of the contract that the chain has executed.", float64(b.Events), name)
-		gauge("bridge_stopped", "1 while a divergence or an uncovered loss stops the assets of the bridge.",
+		gauge("bridge_stopped", "1 while a dispute, an unordered payment or a loss stops the bridge's assets.",
 			oneIf(b.Stopped()), name)
+		gauge("bridge_resolutions", "Decided votes of `bridge resolve`.", float64(b.Resolutions), name)
 		if open, ready, first, err := countOpen(st, b); err == nil {
 			gauge("bridge_open", "Open withdrawals.", float64(open), name)
 			gauge("bridge_ready", "Open withdrawals that a quorum has approved.", float64(ready), name)
@@ -83,6 +84,12 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 				float64(s.seen.Load()), l.link.Name)
 		case *watcher:
 			s.collect(gauge)
+			if surplus := s.surplus.Load(); surplus != nil {
+				for asset, v := range *surplus {
+					emit(prometheus.GaugeValue, "bridge_surplus", "What the contract holds, minus what it owes.", v,
+						l.link.Name, "asset", asset)
+				}
+			}
 		case *submitter:
 			gauge("submitter_balance_gwei", "What the submitter has for gas.", float64(s.balance.Load()), l.link.Name)
 		}
@@ -96,7 +103,7 @@ func oneIf(condition bool) float64 {
 	return 0
 }
 
-// collectVotes sends the metrics that name listeners (PROTOCOL B28). They come from the state, so a listener cannot
+// collectVotes sends the metrics that name listeners (PROTOCOL B3). They come from the state, so a listener cannot
 // hide its votes from the other nodes.
 func collectVotes(ch chan<- prometheus.Metric, st *ledger.State, b *ledger.Bridge) {
 	for _, key := range st.Listeners().PublicKeys {

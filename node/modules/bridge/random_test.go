@@ -30,12 +30,15 @@ const (
 	sawKeys        = "new keys on both chains"
 	sawLimit       = "a new limit on both chains"
 	sawTakeBack    = "a take-back of what the contract had announced"
-	sawMove        = "a move"
+	sawTheft       = "a theft with stolen keys"
+	sawLostPayment = "a restore without a paid withdrawal"
+	sawDeception   = "an approval by a lying provider"
+	sawEmpty       = "empty answers about waiting events"
 )
 
 var effects = []string{
 	sawPayment, sawHoard, sawForgery, sawLie, sawFork, sawResolution, sawPause, sawResume, sawHold, sawLatePayment,
-	sawStop, sawKeys, sawLimit, sawTakeBack, sawMove,
+	sawStop, sawKeys, sawLimit, sawTakeBack, sawTheft, sawLostPayment, sawDeception, sawEmpty,
 }
 
 func (s *siege) note(effect string, happened bool) {
@@ -44,32 +47,19 @@ func (s *siege) note(effect string, happened bool) {
 	}
 }
 
-// sight is the state of the contract that has the funds.
+// sight is the state of the contract.
 type sight struct {
 	evm.GuardState
-	contract        ethsig.Address
 	version, events uint64
 	keys            [32]byte
 	held            chain.Amount
 }
 
-// contracts calls f for each contract that has had the funds, the oldest first.
-func (s *siege) contracts(f func(ethsig.Address, *evm.Client, *evm.Holdings)) {
-	for at := ledger.Bridges(s.genesis)[0].Contract; !at.IsZero(); {
-		c := s.reader.At(at)
-		h, err := c.Holdings(s.Context(), []ethsig.Address{{}})
-		s.check(err)
-		f(at, c, h)
-		at = h.Successor
-	}
-}
-
 func (s *siege) look() (v sight) {
-	s.contracts(func(at ethsig.Address, _ *evm.Client, h *evm.Holdings) {
-		v = sight{contract: at, events: h.Events, held: h.Amounts[ethsig.Address{}]}
-	})
-	var err error
-	c := s.reader.At(v.contract)
+	c := s.reader
+	h, err := c.Holdings(s.Context(), []ethsig.Address{{}})
+	s.check(err)
+	v = sight{events: h.Events, held: h.Amounts[ethsig.Address{}]}
 	v.GuardState, err = c.GuardState(s.Context())
 	s.check(err)
 	keys, err := c.Keys(s.Context())
@@ -84,10 +74,6 @@ func (s *siege) observe(f func()) {
 	was := s.look()
 	f()
 	is := s.look()
-	if is.contract != was.contract {
-		s.note(sawMove, true)
-		return
-	}
 	s.note(sawPayment, is.held.Cmp(was.held) < 0)
 	s.note(sawPause, is.Paused() && !was.Paused())
 	s.note(sawResume, was.Paused() && is.PausedUntil == 0)
@@ -116,6 +102,10 @@ const (
 	doPause
 	doStop
 	doChange
+	doRob
+	doLoseBlocks
+	doDeceive
+	doAnswerEmpty
 	actions
 )
 
@@ -151,7 +141,8 @@ func (s *siege) act(a action) {
 		s.note(sawLie, s.bridge().Events > b.Events)
 	case doFork:
 		agreed := s.audit().Divergence == nil
-		s.fork(s.rand.Uint64N(s.head()-s.first+1)>>s.rand.IntN(4), amount%2 == 0)
+		s.check(s.external.Reorg(s.rand.Uint64N(s.head()-s.first+1)>>s.rand.IntN(4), amount%2 == 0))
+		s.mine()
 		s.note(sawFork, agreed && s.audit().Divergence != nil)
 	case doHoard:
 		s.withdrawSome(s.users[user], amount)
@@ -175,8 +166,29 @@ func (s *siege) act(a action) {
 		}
 	case doChange:
 		s.changeBridge(amount)
+	case doRob:
+		s.rob(amount)
+	case doLoseBlocks:
+		if !s.keysWait() {
+			s.loseBlocks(s.users[user])
+		}
+	case doDeceive:
+		s.lieAsQuorum(thief, amount)
+		s.deceiveApprover()
+	case doAnswerEmpty:
+		s.answerEmpty([]string{"eth_getLogs", "eth_call"}[amount%2])
 	default:
 		s.observe(s.work)
+	}
+}
+
+func (s *siege) answerEmpty(method string) {
+	a, disputes := s.audit(), len(s.bridge().Disputes)
+	s.workWithEmptyAnswers(method)
+	s.adoptKeys()
+	s.note(sawEmpty, a.Events > a.Executed)
+	if s.audit().Divergence == nil && len(s.bridge().Disputes) > disputes {
+		s.Fatal("B20: a dispute because of empty answers")
 	}
 }
 
@@ -184,7 +196,7 @@ func (s *siege) withdrawSome(user *ethsig.PrivateKey, amount uint64) {
 	s.attempt(user, ethWithdrawal(user, 1+min(s.number(s.balance(user, "ETH")), amount)/2))
 }
 
-// changeBridge signed calls new keys, a move or a limit, or takes back what waits. The attacker sends no such signed
+// changeBridge orders new keys or a limit, or takes back what waits. The attacker sends no such signed
 // call to the contract, so a take-back that the chain accepts reaches the contract in time.
 func (s *siege) changeBridge(n uint64) {
 	switch {
@@ -192,10 +204,8 @@ func (s *siege) changeBridge(n uint64) {
 		if n%2 == 0 {
 			s.order(s.present(), nil)
 		}
-	case n%5 < 2:
+	case n%5 < 3:
 		s.replaceKey()
-	case n%5 < 4:
-		s.move()
 	default:
 		limits := []ledger.Limit{{Asset: "ETH", Limit: chain.NewAmount(n / 2)}}
 		s.order(s.present(), &ledger.Change{Bridge: testBridge, Limits: limits})
@@ -230,7 +240,10 @@ func (s *siege) until(what string, done func() bool) {
 func (s *siege) finish() {
 	s.spendHoard()
 	s.until("the chains agree", func() bool { return true })
-	s.depositFor(1, s.fund, 1_000_000)
+	if s.burgled {
+		s.proposed = keyring{s.newKey(), s.listeners, []*ethsig.PrivateKey{s.newKey(), s.newKey(), s.newKey()}}
+		s.order(s.proposed, nil)
+	}
 	s.until("all are paid", func() bool {
 		if s.bridge().Stopped() {
 			return false
@@ -243,30 +256,31 @@ func (s *siege) finish() {
 		return s.open() == 0
 	})
 	s.spendHoard()
+	s.until("the last loss is covered", func() bool { return !s.bridge().Stopped() })
 }
 
 // judge returns the first promise that the contract has not kept.
 func (s *siege) judge() error {
 	deposited := map[chain.PublicKey]uint64{}
-	last := position{at: s.bridge().Start}
-	s.contracts(func(_ ethsig.Address, c *evm.Client, h *evm.Holdings) {
-		events, err := last.advance(s.Context(), c, h)
-		s.check(err)
-		for _, e := range events {
-			deposited[e.Account] += s.number(e.Amount.String())
-		}
-	})
-	var excess uint64 // was paid for deposits that a fork has removed
+	held, err := s.reader.Holdings(s.Context(), nil)
+	s.check(err)
+	var events backlog
+	s.check(events.read(s.Context(), s.reader, 0, [32]byte{}, s.bridge().Start, held))
+	for _, e := range events {
+		deposited[e.Account] += s.number(e.Amount.String())
+	}
+	excess := s.number(s.held(ethsig.Address{}, burglar)) // and what was paid twice, or for deposits that forks removed
 	for _, k := range slices.Concat(s.users, s.thieves) {
 		in, out := deposited[accountOf(k)], s.number(s.held(ethsig.Address{}, k.Address()))
-		if out < in || in == 0 && out > 0 && slices.Contains(s.thieves, k) {
+		if out < in || in == 0 && out > s.spare && slices.Contains(s.thieves, k) {
 			return fmt.Errorf("%s has deposited %d and received %d", k.Address(), in, out)
 		}
 		excess += out - in
 	}
 	a := s.audit()
-	if lost := deposited[accountOf(s.fund)] - s.number(s.balance(s.fund, "ETH")); !a.Backed ||
-		a.Assets[0].Held != a.Assets[0].Accounts || lost != excess {
+	surplus := s.number(a.Assets[0].Held) - s.number(a.Assets[0].Accounts)
+	lost := deposited[accountOf(s.fund)] - s.number(s.balance(s.fund, "ETH"))
+	if !a.Backed || surplus > s.spare || lost != excess+surplus {
 		return fmt.Errorf("the loss account has lost %d for %d: %+v", lost, excess, a)
 	}
 	return nil
@@ -295,7 +309,7 @@ func besiege(t *testing.T, seed uint64, happened map[string]int) {
 var siegeSeeds = flag.Uint64("siege.seeds", 12, "least number of seeds of TestRandomSiege")
 
 // The contract pays the thieves nothing, and each user at least what the final external chain has as deposits. The loss
-// account pays exactly for the rest.
+// account pays exactly for the rest. Watchers report each unordered payment.
 //
 // A seed does not decide the order of concurrent payments. So the test takes further seeds while an effect is missing.
 func TestRandomSiege(t *testing.T) {

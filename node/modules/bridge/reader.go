@@ -13,8 +13,9 @@ import (
 
 // States are the final states of a node.
 type States interface {
-	// State and ConsistentState are those of [Chain].
+	// State is that of [Chain].
 	State() *chain.State
+	// ConsistentState returns a state that includes everything that was final on any node before the call.
 	ConsistentState(ctx context.Context) (*chain.State, error)
 	// ClientError returns the answer to a client for an error of reading st, nil for nil.
 	ClientError(st *chain.State, err error) error
@@ -87,7 +88,7 @@ func KeysOf(processor chain.PublicKey, listeners, approvers chain.SignerSet) api
 func describe(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
 	out := api.Bridge{
 		Name: b.Name, ChainID: b.ChainID, Contract: b.Contract.String(), Version: b.Version, Events: b.Events,
-		History: b.History, Start: b.Start,
+		History: b.History, Start: b.Start, Closed: b.Closed,
 		At:     max(b.At, b.Start),
 		Assets: []api.BridgeAsset{}, Listeners: []api.BridgeListener{}, Approvers: []string{},
 	}
@@ -117,9 +118,6 @@ func describe(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
 		})
 	}
 	describeDivergence(b, &out)
-	for _, m := range b.Moves {
-		out.Moves = append(out.Moves, api.BridgeMove{Version: m.Version, From: m.From.String(), To: m.To.String()})
-	}
 	for _, k := range st.Listeners().PublicKeys {
 		l := api.BridgeListener{PublicKey: k.String()}
 		if l.Attested, err = st.Attested(b, k); err != nil {

@@ -25,7 +25,10 @@ func TestResolveTakesTheFeeBack(t *testing.T) {
 			w.depositFor(0, w.user, 100)
 			w.settle(w.approvers...)
 			w.must(w.user, ethWithdrawal(w.user, 30))
-			w.lie(ledger.Event{Kind: ledger.KindDone, Withdrawal: 1, Paid: true, Payer: payer})
+			w.lie(ledger.Event{
+				Kind: ledger.KindDone, Withdrawal: 1, Paid: true, Payer: payer,
+				To: w.user.Address(), Amount: chain.NewAmount(26),
+			})
 			w.watch(w.approvers...)
 			w.resolve(testKey(t, 72))
 			w.settle(w.approvers...)
@@ -36,7 +39,7 @@ func TestResolveTakesTheFeeBack(t *testing.T) {
 }
 
 // Lying listeners keep their newest event in a block that does not exist yet. An approver disputes as soon as its
-// provider has blocks that are younger than the first of them.
+// provider has final blocks that are younger than the first of them.
 func TestEventsOfTheFutureAreDisputed(t *testing.T) {
 	w := newWorld(t)
 	w.settle(w.approvers...)
@@ -70,8 +73,8 @@ func TestAddedBridgeDelaysNoOther(t *testing.T) {
 		FeeAccount: chain.PublicKey{5}, Assets: []ledger.Asset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
 	}
 	w.check(w.change(&ledger.Change{New: base}))
-	if w.change(&ledger.Change{Bridge: testBridge, Contract: ethsig.Address{8}}) == nil {
-		t.Error("a move is accepted while another change waits")
+	if w.change(&ledger.Change{Bridge: testBridge, Deposits: ledger.DepositsClosed}) == nil {
+		t.Error("a change is accepted while another one waits")
 	}
 	w.submit()
 	w.depositFor(0, w.user, 5)
@@ -81,48 +84,6 @@ func TestAddedBridgeDelaysNoOther(t *testing.T) {
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "1005"})
 	if got := w.watchAs("submitter", devchain.Key(3)); got["bridge_keys_differ"] != 0 {
 		t.Errorf("the alarm about the keys: %v", got)
-	}
-}
-
-// A deep fork removes a move, after which both contracts have a valid signed call for the same withdrawal.
-func TestForkOfAMovePaysOnce(t *testing.T) {
-	w := newWorld(t)
-	w.depositFor(0, w.user, 100)
-	w.settle(w.approvers...)
-	w.must(w.user, ethWithdrawal(w.user, 30))
-	order := func() []byte {
-		for _, k := range w.approvers {
-			w.try(w.role("approver", k))
-		}
-		open, err := w.st.Withdrawal(testBridge, 1)
-		w.check(err)
-		o, ok := w.st.PaymentCall(w.bridge(), open, w.processor)
-		if !ok {
-			t.Fatal("the withdrawal is not approved")
-		}
-		return contract.Withdraw(o)
-	}
-	old, first := w.bridge().Contract, order()
-	heir := w.orderMove()
-	w.mine()
-	before := w.head()
-	move, err := w.st.ConfigureCall(w.bridge())
-	w.check(err)
-	w.call(devchain.Key(1), &old, 0, contract.Configure(move))
-	w.mine()
-	for _, k := range w.listeners {
-		w.try(w.role("listener", k))
-	}
-	second := order()
-
-	w.check(w.external.Reorg(w.head()-before, true))
-	w.call(devchain.Key(1), &old, 0, first)
-	w.call(devchain.Key(1), &old, 0, contract.Configure(move))
-	w.call(devchain.Key(1), &heir, 0, second)
-	w.mine()
-	got := w.held(ethsig.Address{}, w.user.Address())
-	if left := w.held(ethsig.Address{}, heir); got != "30" || left != "70" {
-		t.Errorf("the user has received %s, and the new contract holds %s", got, left)
 	}
 }
 
@@ -145,7 +106,9 @@ func (w *world) prepareBurglary() (thief *ethsig.PrivateKey, m ledger.ResolveMes
 	thief = testKey(w.T, 70)
 	w.inventFor(mule, 90)
 	w.check(w.transfer(mule, thief, 90))
-	return thief, w.audit().Resolution(accountOf(w.user), nil)
+	m = w.propose(w.user)[0]
+	m.Take = ethOf(w.user, 90)
+	return thief, m
 }
 
 // burgleWithOwnApprovers is burgle with approvers that only the chain has: hacked processors need not wait for the
@@ -256,6 +219,7 @@ func TestResolveWithAnUnusedToken(t *testing.T) {
 	w.watch(w.approvers...)
 	m := ledger.ResolveMessage{
 		Bridge: testBridge, History: w.bridge().History, Keep: w.bridge().Events - 1, LossAccount: accountOf(w.user),
+		Events: w.bridge().Events, Take: ethOf(w.user, 5),
 	}
 	for _, k := range append(w.approvers[:quorum:quorum], w.processor) {
 		w.must(k, m)
@@ -267,7 +231,7 @@ func TestResolveWithAnUnusedToken(t *testing.T) {
 func TestResolveVotesOfRetiredKeys(t *testing.T) {
 	w := newWorld(t)
 	w.inventFor(w.user, 5)
-	m := w.audit().Resolution(accountOf(w.user), nil)
+	m := w.propose(w.user)[0]
 	w.must(w.approvers[0], m)
 	fresh := []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61)}
 	w.rotate(fresh...)

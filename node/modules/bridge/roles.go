@@ -35,8 +35,6 @@ type Chain interface {
 	CheckExecuted(h block.Height) error
 	// WaitHeight returns the state when the node has a final block of this height or above.
 	WaitHeight(ctx context.Context, h block.Height) (*chain.State, error)
-	// ConsistentState returns a state that includes everything that was final on any node before the call.
-	ConsistentState(ctx context.Context) (*chain.State, error)
 }
 
 // WithdrawalReader is the [Reader] of the node.
@@ -52,8 +50,10 @@ type Sender interface {
 
 // External is the contract of a bridge. Package evm implements it.
 type External interface {
-	Events(ctx context.Context, after, at uint64, limit int) ([]ledger.Event, error)
-	History(ctx context.Context, id, at uint64) ([32]byte, error)
+	Events(ctx context.Context, after, start uint64, limit int) ([]ledger.Event, error)
+	EventsUntil(ctx context.Context, after, start, end uint64, limit int) ([]ledger.Event, error)
+	History(ctx context.Context, id, start uint64) (evm.History, error)
+	Holdings(ctx context.Context, tokens []ethsig.Address) (*evm.Holdings, error)
 	PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, error)
 	Relay(ctx context.Context, id uint64, call []byte) (tx string, err error)
 	Configure(ctx context.Context, o *ledger.SignedConfigureCall) (tx string, err error)
@@ -72,7 +72,7 @@ type Link struct {
 	Name     string
 	External External
 	// Providers replaces External if it is not nil. Then the chain id and the contract are those of the state, so the
-	// roles follow a move, and the bridge need not exist yet.
+	// bridge need not exist yet.
 	Providers *evm.Config
 	// Poll is the time between two questions for new events.
 	Poll time.Duration
@@ -81,8 +81,7 @@ type Link struct {
 	Rank     int
 	Patience time.Duration
 
-	counts   *counts
-	contract ethsig.Address // of External, zero without Providers
+	counts *counts
 }
 
 // Voter is a role with a vote on the chain.
@@ -132,7 +131,7 @@ func New(cfg Config) *Roles {
 				role: role, link: link, chain: cfg.Chain, step: s, checked: skipsCheck(s),
 				log: cfg.Logger.With().Str("role", role).Str("bridge", link.Name).Logger(),
 			})
-			link = new(cfg.Links[i]) // each loop has its own, see follow
+			link = new(cfg.Links[i]) // each loop has its own, see connect
 		}
 		if v := cfg.Listener; v != nil {
 			add("listener", &listener{link: link, voter: v})
@@ -147,10 +146,10 @@ func New(cfg Config) *Roles {
 			})
 		}
 		if v := cfg.Listener; v != nil {
-			add("listener-dispute", &disputer{link: link, voter: v, group: 1})
+			add("listener-dispute", &disputer{link: link, voter: v})
 		}
 		if v := cfg.Approver; v != nil {
-			add("approver-dispute", &disputer{link: link, voter: v, group: 2})
+			add("approver-dispute", &disputer{link: link, voter: v})
 		}
 		add("watcher", &watcher{
 			link: link, chain: cfg.Chain, voter: cmp.Or(cfg.Listener, cfg.Approver),
@@ -169,7 +168,7 @@ func (r *Roles) Run(ctx context.Context) {
 	wg.Wait()
 }
 
-// problems returns the roles that have not worked for some time, and those that see a divergence.
+// problems returns the roles that have not worked for some time, and those that see a divergence or a theft.
 func (r *Roles) problems(now time.Time) (problems []api.Problem) {
 	for _, l := range r.loops {
 		l.mu.Lock()
@@ -178,6 +177,9 @@ func (r *Roles) problems(now time.Time) (problems []api.Problem) {
 				l.role, l.link.Name, strings.ReplaceAll(l.failing, "\n", "; ")))
 		}
 		l.mu.Unlock()
+		if w, ok := l.step.(*watcher); ok && w.unordered.Load() > 0 {
+			problems = append(problems, health.NewProblem(api.ReasonBridge, "bridge %s: %s", l.link.Name, TheftAlarm))
+		}
 	}
 	return problems
 }
@@ -264,7 +266,7 @@ func (l *loop) once(ctx context.Context, state *chain.State) (pause, error) {
 	if b == nil {
 		return pause{}, fmt.Errorf("the chain has no bridge %q", l.link.Name)
 	}
-	if err := l.follow(ctx, b); err != nil {
+	if err := l.connect(b); err != nil {
 		return pause{}, err
 	}
 	if !l.checked && b.Version == st.KeysVersion() { // otherwise the contract waits for new keys
@@ -276,51 +278,18 @@ func (l *loop) once(ctx context.Context, state *chain.State) (pause, error) {
 	return l.step.step(ctx, b, st)
 }
 
-// follow connects the loop's link to the present contract of the bridge. A watcher follows only the moves that the
-// contracts have made: hacked processors and listeners could show it a quiet contract of their own (PROTOCOL B24).
-func (l *loop) follow(ctx context.Context, b *ledger.Bridge) error {
-	if l.link.Providers == nil || l.link.contract == b.Contract {
-		return nil
-	}
-	if _, watches := l.step.(*watcher); !watches {
-		return l.connect(b, b.Contract)
-	}
-	holder := b.ContractAt(0)
-	if l.client == nil {
-		if err := l.connect(b, holder); err != nil {
-			return err
-		}
-	}
-	for i := 0; i < len(b.Moves) && holder != b.Contract; i++ {
-		keys, err := l.client.At(holder).Keys(ctx)
-		if err != nil {
-			return fmt.Errorf("ask for the successor of %s: %w", holder, err)
-		}
-		if keys.Successor != b.Moves[i].To {
-			break
-		}
-		holder = keys.Successor
-	}
-	return l.connect(b, holder)
-}
-
-func (l *loop) connect(b *ledger.Bridge, to ethsig.Address) error {
-	if l.link.contract == to {
+// connect gives the loop its own client of the bridge's contract, once.
+func (l *loop) connect(b *ledger.Bridge) (err error) {
+	if l.link.Providers == nil || l.client != nil {
 		return nil
 	}
 	cfg := *l.link.Providers
 	cfg.ChainID = b.ChainID
-	cfg.Contract = to
-	client, err := evm.New(cfg)
-	if err != nil {
-		return err
+	cfg.Contract = b.Contract
+	if l.client, err = evm.New(cfg); err == nil {
+		l.link.External = l.client
 	}
-	l.closeClient()
-	l.client = client
-	l.link.contract = to
-	l.link.External = client
-	l.checked = skipsCheck(l.step)
-	return nil
+	return err
 }
 
 func (l *loop) closeClient() {

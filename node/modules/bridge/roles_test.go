@@ -154,7 +154,7 @@ func TestInventedDepositsCannotLeave(t *testing.T) {
 	}
 }
 
-// A quorum of lying listeners cannot stop the bridge in silence with a true event in a block of the far future.
+// A quorum of lying listeners cannot stop the bridge with a true event in a block of the far future.
 func TestEventOfAFutureBlock(t *testing.T) {
 	w := newWorld(t)
 	w.deposit(ethsig.Address{}, 100)
@@ -170,11 +170,9 @@ func TestEventOfAFutureBlock(t *testing.T) {
 		w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: events})
 	}
 	w.withdraw(ethsig.Address{1}, "ETH", 90)
-	for _, l := range []*loop{w.role("approver", w.approvers[0]), w.role("listener", w.listeners[2])} {
-		if err := w.step(l); !errors.Is(err, ErrDiverged) {
-			t.Errorf("%s: %v", l.role, err)
-		}
-	}
+	w.settle(w.approvers...)
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "15"})
+	w.wantExact()
 }
 
 // A deposit in a block that the external chain replaces is never credited. With a finality that is too weak for the
@@ -212,37 +210,6 @@ func TestReplacedDeposit(t *testing.T) {
 			t.Errorf("finality %s: the user has %q, the listeners %v", finality, got, err)
 		}
 	}
-}
-
-// The chain has lost blocks, and uses the number of a paid withdrawal again.
-func TestPaidNumberIsNotApprovedAgain(t *testing.T) {
-	w := newWorld(t)
-	w.reuseNumber()
-	if err := w.step(w.role("approver", w.approvers[0])); !errors.Is(err, ErrDiverged) {
-		t.Errorf("an approver after the loss of blocks: %v", err)
-	}
-}
-
-// reuseNumber opens a withdrawal with the number of one that the contract has paid.
-func (w *world) reuseNumber() {
-	w.Helper()
-	w.deposit(ethsig.Address{}, 100)
-	w.settle(w.approvers...)
-	backup := w.st
-	w.withdraw(ethsig.Address{1}, "ETH", 30)
-	for _, k := range w.approvers[:quorum] {
-		w.try(w.role("approver", k))
-	}
-	for w.held(ethsig.Address{}, ethsig.Address{1}) == "0" {
-		w.try(w.role("submitter", devchain.Key(3)))
-		w.mine()
-	}
-	// Now it is paid, and the chain does not know yet. That is normal, also for the approver that was not needed.
-	if err := w.step(w.role("approver", w.approvers[2])); err != nil {
-		w.Errorf("an approver that was not needed: %v", err)
-	}
-	w.st = backup
-	w.withdraw(ethsig.Address{2}, "ETH", 40)
 }
 
 // rotate replaces the approvers.
@@ -309,7 +276,7 @@ func TestPaymentsSoonAfterRotations(t *testing.T) {
 	}
 }
 
-// A payment that the earlier approvers have signed is no sign of lost blocks for new ones.
+// A payment that the earlier approvers have signed does not hold up new ones.
 func TestPaidBeforeRotation(t *testing.T) {
 	w := newWorld(t)
 	w.deposit(ethsig.Address{}, 100)

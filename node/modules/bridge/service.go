@@ -51,6 +51,7 @@ type Service struct {
 
 var _ interface {
 	base.Service
+	base.Watcher
 	server.Bridges
 	health.Source
 } = (*Service)(nil)
@@ -103,6 +104,9 @@ func (s *Service) Examine(now time.Time) []api.Problem {
 	}
 	return s.roles.problems(now)
 }
+
+// Watches implements base.Watcher: each role watches the contracts (PROTOCOL B14).
+func (s *Service) Watches() bool { return s.roles != nil }
 
 // Close does nothing: the roles close their connections when Run ends.
 func (*Service) Close() error { return nil }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -28,7 +30,8 @@ const (
 )
 
 // siege runs both chains under attack. The attacker has the processor's key, the first listener and the first approver,
-// and now and then the votes of a quorum of the listeners for an event. The thieves never deposit anything.
+// and now and then the votes of a quorum of the listeners for an event. The thieves never deposit anything. A burglar
+// has copies of the keys of the processor and the approvers.
 type siege struct {
 	*world
 	rand    *rand.Rand
@@ -36,27 +39,16 @@ type siege struct {
 	thieves []*ethsig.PrivateKey
 	fund    *ethsig.PrivateKey
 
-	reader   *evm.Client                   // of the first contract
+	reader   *evm.Client
 	first    uint64                        // the external block that no fork replaces
 	running  map[*ethsig.PrivateKey]*Roles // the processes of listeners and approvers
-	hoarded  []hoardedCall
-	proposed keyring // of the newest vote for new keys
-	heirs    []heir
-	made     uint64 // the number of new keys
+	hoarded  [][]byte                      // payments that the hacked processors have kept for later
+	proposed keyring                       // of the newest vote for new keys
+	made     uint64                        // the number of new keys
+	burgled  bool                          // the keys have to be replaced
+	spare    uint64                        // unordered payments that forks have removed, perhaps after they were covered
 
 	happened map[string]int // see effects
-}
-
-// hoardedCall is a payment that the hacked processors have kept for later.
-type hoardedCall struct {
-	contract ethsig.Address
-	data     []byte
-}
-
-// heir is the deployment of a successor: the first transaction of its key.
-type heir struct {
-	key  *ethsig.PrivateKey
-	data []byte
 }
 
 // keyring has the keys of the three groups.
@@ -146,20 +138,6 @@ func (s *siege) pass(d time.Duration) {
 	s.mine()
 }
 
-// fork replaces external blocks. If it removes a successor, the operators deploy that again at the same address.
-func (s *siege) fork(depth uint64, forget bool) {
-	s.check(s.external.Reorg(depth, forget))
-	s.mine()
-	for _, h := range s.heirs {
-		if _, err := s.reader.At(h.address()).Version(s.Context()); err != nil {
-			s.call(h.key, nil, 0, h.data)
-			s.mine()
-		}
-	}
-}
-
-func (h heir) address() ethsig.Address { return ethwire.ContractAddress(h.key.Address(), 0) }
-
 func (s *siege) present() keyring {
 	return keyring{s.processor, slices.Clone(s.listeners), slices.Clone(s.approvers)}
 }
@@ -215,7 +193,7 @@ func (s *siege) keysWait() bool {
 	return pending != nil
 }
 
-// replaceKey signed calls a new key for one place.
+// replaceKey orders a new key for one place.
 func (s *siege) replaceKey() {
 	s.proposed = s.present()
 	switch i := s.rand.IntN(listeners); s.rand.IntN(3) {
@@ -227,17 +205,6 @@ func (s *siege) replaceKey() {
 		s.proposed.approvers[i] = s.newKey()
 	}
 	s.order(s.proposed, nil)
-}
-
-// move deploys a successor of the newest contract, and signed calls the move.
-func (s *siege) move() {
-	sets := s.st.Sets(s.bridge())
-	origin := contract.Origin{Predecessor: s.bridge().ContractAt(s.st.KeysVersion())}
-	h := heir{s.newKey(), contract.DeployFrom(testChain, origin, &sets)}
-	s.heirs = append(s.heirs, h)
-	s.call(h.key, nil, 0, h.data)
-	s.mine()
-	s.order(s.present(), &ledger.Change{Bridge: testBridge, Contract: h.address()})
 }
 
 // guard has as many groups vote as the action needs.
@@ -255,19 +222,50 @@ func (s *siege) paused() bool {
 	return p.UntilMs > s.nowMs || g.Paused()
 }
 
-// repair does what the operators do. The processors are theirs for the vote.
+// repair follows the guide: resume, resolve, and cover the rest. The processors are the operators' for the votes.
 func (s *siege) repair() {
-	if a := s.audit(); a.Divergence != nil {
-		m := a.Resolution(accountOf(s.fund), []chain.PublicKey{accountOf(s.thieves[0]), accountOf(s.thieves[1])})
-		for _, k := range append(slices.Clone(s.approvers[1:]), s.processor) {
-			s.must(k, m)
+	s.resume()
+	a := s.audit()
+	if a.Divergence != nil {
+		for _, r := range a.Divergence.OnChain {
+			if r.Event.Paid && !r.Withdrawal(&s.bridge().Config).Orders(&r.Event) {
+				s.spare += r.Event.Amount.Big().Uint64()
+			}
 		}
+	}
+	if a.Divergence != nil || len(s.bridge().Unordered) > 0 {
+		for _, m := range s.propose(s.fund) {
+			s.vote(m)
+		}
+	}
+	if missing := s.bridge().Missing["ETH"]; missing != nil && missing.Sign() > 0 {
+		s.depositFor(1, s.fund, missing.Uint64())
 		s.work()
 	}
+}
+
+func (s *siege) resume() {
 	if s.paused() {
 		s.guard(ledger.EmergencyResume)
 		s.work()
 	}
+}
+
+// vote repeats a vote until the listed amounts have arrived in their accounts, or nothing is missing any more.
+func (s *siege) vote(m ledger.ResolveMessage) {
+	for try := range 50 {
+		for _, k := range append(slices.Clone(s.approvers[1:]), s.processor) {
+			s.attempt(k, m)
+		}
+		s.workFrom(0)
+		if b := s.bridge(); b.Resolutions > m.Resolutions || !b.Stopped() {
+			return
+		}
+		if s.resume(); try > 3 {
+			s.pass(3 * tick)
+		}
+	}
+	s.Fatalf("%+v is not decided: %v", m, send(s.Context(), account{s.world, s.processor}, m))
 }
 
 // censor is a hacked processor that keeps the approvals that it receives.
@@ -307,18 +305,16 @@ func (s *siege) hoard() {
 			slices.Reverse(pair)
 		}
 		order := &ledger.SignedPaymentCall{Withdrawal: w, Signatures: slices.Concat(own[:], pair[0], pair[1])}
-		s.hoarded = append(s.hoarded, hoardedCall{s.bridge().Contract, contract.Withdraw(order)})
+		s.hoarded = append(s.hoarded, contract.Withdraw(order))
 	}
 }
 
-// spendHoard sends each kept payment to its contract and to the present one. It keeps some, which a delay may hold.
+// spendHoard sends each kept payment to the contract. It keeps some, which a delay may hold.
 func (s *siege) spendHoard() {
 	for _, call := range s.hoarded {
-		for _, to := range slices.Compact([]ethsig.Address{call.contract, s.bridge().Contract}) {
-			s.call(devchain.Key(4), &to, 0, call.data)
-		}
+		s.call(devchain.Key(4), &s.bridge().Contract, 0, call)
 	}
-	s.hoarded = slices.DeleteFunc(s.hoarded, func(hoardedCall) bool { return s.rand.IntN(2) == 0 })
+	s.hoarded = slices.DeleteFunc(s.hoarded, func([]byte) bool { return s.rand.IntN(2) == 0 })
 	s.mine()
 }
 
@@ -332,6 +328,7 @@ func (s *siege) lieAlone(thief *ethsig.PrivateKey, amount uint64) {
 	s.attempt(s.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.Event{e}})
 	m := ledger.ResolveMessage{
 		Bridge: testBridge, Resolutions: b.Resolutions, History: b.History, LossAccount: accountOf(s.users[0]),
+		Events: b.Events,
 	}
 	for _, k := range []*ethsig.PrivateKey{s.listeners[0], s.approvers[0], s.processor} {
 		s.attempt(k, ledger.DisputeMessage{Bridge: testBridge, Resolutions: b.Resolutions, Diverged: amount%2 == 0})
@@ -350,6 +347,10 @@ func (s *siege) lieAsQuorum(thief *ethsig.PrivateKey, amount uint64) {
 		e = ledger.Event{Kind: ledger.KindConfigured, Version: b.Version + 1}
 	} else if amount%3 == 0 {
 		e = ledger.Event{Kind: ledger.KindDone, Withdrawal: b.NextWithdrawal - 1, Paid: amount%2 == 0}
+		if w, _ := s.st.Withdrawal(testBridge, e.Withdrawal); w != nil {
+			e.To = w.To
+			e.Amount = w.Amount
+		}
 	}
 	e.ID = b.Events + 1
 	e.At = b.At
@@ -374,4 +375,54 @@ func (s *siege) restoreApprover(thief *ethsig.PrivateKey) {
 	}
 	s.st = before
 	s.unexecuted = nil
+}
+
+// deceiveApprover gives the last approver a provider that confirms any history of the chain.
+func (s *siege) deceiveApprover() {
+	b := s.bridge()
+	s.withProvider("eth_call", func(params string) any {
+		if !strings.Contains(params, fmt.Sprintf("%x", contract.HistoryUpTo(b.Events))) {
+			return nil
+		}
+		return ethwire.Data(slices.Concat(contract.Uint(0), contract.Uint(b.Events), b.History[:]))
+	}, func() {
+		before := s.st.Height()
+		_ = s.step(s.role("approver", s.approvers[2]))
+		s.note(sawDeception, s.st.Height() > before)
+	})
+}
+
+// wantLoss requires that the watchers report at least this loss, unless the chains have diverged.
+func (s *siege) wantLoss(effect string, amount uint64) {
+	if amount == 0 || s.audit().Divergence != nil {
+		return
+	}
+	s.note(effect, true)
+	m := s.watchAs("submitter", devchain.Key(3))
+	if m["bridge_unordered_payments"] == 0 || m["bridge_surplus"] > float64(s.spare)-float64(amount) {
+		s.Fatalf("B24: %s of %d wei: %v", effect, amount, m)
+	}
+}
+
+// rob has the burglar use a number near that of the next withdrawal.
+func (s *siege) rob(amount uint64) {
+	before := s.number(s.held(ethsig.Address{}, burglar))
+	s.steal(s.bridge().NextWithdrawal-1+amount%3, amount/4)
+	s.burgled = true
+	s.wantLoss(sawTheft, s.number(s.held(ethsig.Address{}, burglar))-before)
+}
+
+// loseBlocks restores the chain from a backup that lacks a withdrawal, which may be paid.
+func (s *siege) loseBlocks(user *ethsig.PrivateKey) {
+	backup, id := s.st, s.bridge().NextWithdrawal
+	s.attempt(user, ethWithdrawal(user, 2))
+	s.work()
+	s.work()
+	end, err := s.st.WithdrawalEnd(testBridge, id)
+	s.check(err)
+	s.st = backup
+	clear(s.running)
+	if end != nil && end.Paid {
+		s.wantLoss(sawLostPayment, 2)
+	}
 }

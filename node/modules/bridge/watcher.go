@@ -14,8 +14,12 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// watcher reports what waits in the contract: a delay helps only if somebody notices it, and a thief sends signed calls
-// to the contract without the chain. It also lets new keys take effect on the chain when they are due.
+// TheftAlarm is the advice after a payment that the chain did not order.
+const TheftAlarm = "the contract has made a payment that the chain did not order: unless the chain has lost blocks, " +
+	"keys are stolen, so run `bridge direct pause` and `bridge direct stop` now"
+
+// watcher reports what waits in the contract, and what has left it: a thief sends signed calls to the contract without
+// the chain. It also lets new keys take effect on the chain when they are due.
 type watcher struct {
 	link  *Link
 	chain Chain
@@ -28,13 +32,29 @@ type watcher struct {
 
 	waiting contract.Waiting
 	readAt  time.Time // of waiting
+
+	unordered atomic.Int64                       // counts the payments that the chain did not order
+	surplus   atomic.Pointer[map[string]float64] // by asset, nil before the first answer
+	backlog   backlog
+	countedAt time.Time // of surplus
+	// unknown has the payments in the backlog without a withdrawal in this node's state. The first one has been the
+	// first since unknownSince.
+	unknown      []ledger.Event
+	unknownSince time.Time
 }
 
 // rereadWaiting is how often a watcher reads the logs of waiting signed calls while the contract's guard state is
 // unchanged.
 const rereadWaiting = time.Minute
 
+// pollsPerCount spares the provider: a count of the holdings takes a request for each asset.
+const pollsPerCount = 5
+
+// pollsBehind is how long a node may lack the withdrawal of a payment without an alarm: the node may be catching up.
+const pollsBehind = 15
+
 func (w *watcher) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
+	w.countUnordered(b) // needs no provider
 	now, err := w.link.External.GuardState(ctx)
 	if err != nil {
 		return pause{}, fmt.Errorf("ask for pauses and delays: %w", err)
@@ -54,10 +74,68 @@ func (w *watcher) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) 
 	if now.HeldUntil != before.HeldUntil || now.KeysAt != before.KeysAt || now.Stops != before.Stops {
 		w.readAt = time.Time{}
 	}
+	if time.Since(w.countedAt) >= pollsPerCount*w.link.Poll {
+		err = w.compareHoldings(ctx, b, st)
+	}
 	if w.chain.Ready() == nil { // an old state lacks honest signed calls and keys
-		err = errors.Join(w.compareOrders(ctx, b, st), w.compareKeys(ctx, b, st), w.activateKeys(ctx, st))
+		err = errors.Join(err, w.compareOrders(ctx, b, st), w.compareKeys(ctx, b, st), w.activateKeys(ctx, st))
 	}
 	return pause{poll: true}, err
+}
+
+// compareHoldings compares what the contract holds with what it owes. It reads the events that the chain has not
+// executed, because hacked processors can keep a theft from the chain (PROTOCOL B24).
+func (w *watcher) compareHoldings(ctx context.Context, b *ledger.Bridge, st *ledger.State) error {
+	held, err := w.link.External.Holdings(ctx, tokensOf(&b.Config))
+	if err != nil {
+		return fmt.Errorf("read the contract's holdings: %w", err)
+	}
+	switch err := w.backlog.read(ctx, w.link.External, b.Events, b.History, b.Start, held); {
+	case errors.Is(err, errChanged) && w.chain.Ready() == nil:
+		return nil // a fork, a provider that is behind, or a divergence, which the disputers report
+	case err != nil:
+		return err
+	}
+	sums := books{}
+	unordered, err := sums.addEvents(w.backlog, func(e *ledger.Event) (*ledger.Withdrawal, error) {
+		return st.Withdrawal(b.Name, e.Withdrawal)
+	})
+	if err := errors.Join(err, eachWithdrawal(st, b.Name, 0, func(open *ledger.Withdrawal) bool {
+		add(&sums.of(open.Token).open, open.Amount)
+		return true
+	})); err != nil {
+		return err
+	}
+	surplus := map[string]float64{}
+	for _, a := range b.Assets {
+		supply, err := st.Supply(a.Asset)
+		if err != nil {
+			return err
+		}
+		add(&sums.of(a.Token).accounts, supply)
+		surplus[a.Asset], _ = sums.of(a.Token).surplus(held.Amounts[a.Token]).Float64()
+	}
+	w.surplus.Store(&surplus)
+	w.countedAt = time.Now()
+	if len(unordered) == 0 || len(w.unknown) == 0 || w.unknown[0] != unordered[0] {
+		w.unknownSince = w.countedAt
+	}
+	w.unknown = unordered
+	w.countUnordered(b)
+	return nil
+}
+
+// countUnordered raises the alarm for the unordered payments that the chain has executed, and for later ones.
+func (w *watcher) countUnordered(b *ledger.Bridge) {
+	n := int64(len(b.Unordered))
+	for i := range w.unknown {
+		if w.unknown[i].ID > b.Events && w.countedAt.Sub(w.unknownSince) >= pollsBehind*w.link.Poll {
+			n++
+		}
+	}
+	if n > w.unordered.Swap(n) {
+		w.log.Error().Int64("payments", n).Msg(TheftAlarm)
+	}
 }
 
 // compareOrders counts the waiting signed calls that the chain does not have. Otherwise a thief could hide behind an
@@ -101,8 +179,8 @@ func (w *watcher) compareOrders(ctx context.Context, b *ledger.Bridge, st *ledge
 	return nil
 }
 
-// compareKeys notes if the contract has keys, a version of them or a successor that the chain does not have, or if
-// only the chain has moved. Then payments or the next rotation fail.
+// compareKeys notes if the contract has keys or a version of them that the chain does not have. Then payments or the
+// next rotation fail.
 func (w *watcher) compareKeys(ctx context.Context, b *ledger.Bridge, st *ledger.State) error {
 	sets := st.Sets(b)
 	keys, err := w.link.External.Keys(ctx)
@@ -118,10 +196,7 @@ func (w *watcher) compareKeys(ctx context.Context, b *ledger.Bridge, st *ledger.
 		// For this contract, the change of another bridge is a signed call for the present keys, which does not wait.
 		newest++
 	}
-	otherKeys := keys.Version > newest || keys.Version >= st.KeysVersion() && keys.Hash != sets.Hash()
-	onlyContractMoved := !keys.Successor.IsZero() && keys.Successor != b.ContractAt(keys.Version)
-	onlyChainMoved := !w.link.contract.IsZero() && w.link.contract != b.Contract
-	differ := otherKeys || onlyContractMoved || onlyChainMoved
+	differ := keys.Version > newest || keys.Version >= st.KeysVersion() && keys.Hash != sets.Hash()
 	if before := w.keysDiffer.Swap(differ); differ && !before {
 		w.log.Warn().Uint64("contract", keys.Version).Uint64("chain", st.KeysVersion()).
 			Msg("the contract has a version of the keys that the chain does not have: see BRIDGE.md if that lasts")
@@ -162,6 +237,8 @@ func (w *watcher) collect(gauge func(name, help string, v float64, bridge string
 		waiting(g.KeysAt), w.link.Name)
 	gauge("bridge_foreign_orders", "Signed calls that wait in the contract, and that the chain does not have.",
 		float64(w.foreign.Load()), w.link.Name)
+	gauge("bridge_unordered_payments", "Payments of the contract that the chain did not order, until a resolution.",
+		float64(w.unordered.Load()), w.link.Name)
 	gauge("bridge_keys_differ", "1 while the contract has a version of the keys that the chain does not have.",
 		oneIf(w.keysDiffer.Load()), w.link.Name)
 }

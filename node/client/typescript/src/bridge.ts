@@ -49,8 +49,7 @@ interface Reported extends BridgeConfig {
   history: string;
   at: number;
   stopped?: boolean;
-  /** Earlier contracts of the bridge have its older deposits and payments. */
-  moves?: { from: string }[];
+  closed?: boolean;
 }
 
 interface Log {
@@ -64,7 +63,7 @@ interface Log {
 const hashOf = (signature: string) => `0x${hex(keccak_256(utf8(signature)))}`;
 const call = (signature: string, ...args: (Int | string)[]) => hashOf(signature).slice(0, 10) + args.map(word).join('');
 const depositEvent = 'Deposit(uint64,bytes32,address,uint256,bytes32)';
-const doneEvent = 'Done(uint64,uint64,address,bool,bytes32)';
+const doneEvent = 'Done(uint64,uint64,address,bool,address,address,uint256,bytes32)';
 
 const quantity = (n: Int) => `0x${n.toString(16)}`;
 const word = (n: Int | string) => BigInt(n).toString(16).padStart(64, '0');
@@ -103,7 +102,9 @@ export class Bridge<A extends Application = Untyped> {
     const to = accountOf(what.to ?? this.#wallet.address);
     const ownable = to.startsWith('0'.repeat(24)) ? BigInt(`0x${to}`) > 0n : isOwnable(to);
     check(ownable && to !== accountOf(contract), 'nobody can own this account');
-    check(!(await this.#reported(options)).stopped, `bridge ${name} is stopped`);
+    const { stopped, closed } = await this.#reported(options);
+    check(!closed, `bridge ${name} is closed to deposits`);
+    check(!stopped, `bridge ${name} is stopped`);
     if (!(await this.#onChain())) await this.#ask('wallet_switchEthereumChain', { chainId: quantity(chain_id) });
     await this.#checkChain();
     const ether = BigInt(token) === 0n;
@@ -137,17 +138,18 @@ export class Bridge<A extends Application = Untyped> {
     await this.#checkChain();
     const receipt = await this.#receipt(tx);
     if (!receipt) return { state: 'pending' };
-    const bridge = await this.#reported(options);
-    const { events, history, at } = bridge;
+    const { events, history, at } = await this.#reported(options);
+    const { contract } = this.#config;
     const log = receipt.logs.findLast(
-      (l) => contractsOf(bridge).includes(l.address.toLowerCase()) && l.topics[0] === hashOf(depositEvent),
+      (l) => l.address.toLowerCase() === contract && l.topics[0] === hashOf(depositEvent),
     );
     if (!log) return { state: 'failed' };
     const head = await this.#number('latest');
     if (BigInt(log.topics[1]) <= events && at <= head) {
-      const logs = await this.#logs(bridge, at);
-      const same = logs.some((l) => l.data.endsWith(history) && BigInt(l.topics[1]) === BigInt(events));
-      return { state: same ? 'credited' : 'disputed' };
+      const question = { to: contract, data: call('historyUpTo(uint64)', events) };
+      const answer = await this.#ask<string>('eth_call', question, quantity(head));
+      check(answer.length === 2 + 3 * 64, 'the provider does not return the history of the contract');
+      return { state: answer.endsWith(history) ? 'credited' : 'disputed' };
     }
     const { finality = 'finalized' } = this.#options;
     const final = typeof finality === 'number' ? head - finality : await this.#number(finality);
@@ -161,10 +163,13 @@ export class Bridge<A extends Application = Untyped> {
     const { state, external_block } = await this.#client.unverified<WithdrawalState>(path, options);
     if (state !== 'paid' && state !== 'returned') return { id, state };
     await this.#checkChain();
-    const logs = await this.#logs(await this.#reported(options), external_block!);
-    const done = logs.find((l) => l.topics[0] === hashOf(doneEvent) && BigInt(l.topics[2]) === BigInt(id));
-    const result = `0x${word(state === 'paid' ? 1 : 0)}`;
-    check(done !== undefined && done.data.startsWith(result), `the contract does not show that it is ${state}`);
+    const at = quantity(external_block!);
+    const topics = [hashOf(doneEvent), null, `0x${word(id)}`];
+    const filter = { address: this.#config.contract, fromBlock: at, toBlock: at, topics };
+    const [done] = await this.#ask<Log[]>('eth_getLogs', filter);
+    // A withdrawal also returns if the contract has paid somebody else under its number.
+    const shown = done !== undefined && (state === 'returned' || done.data.startsWith(`0x${word(1)}`));
+    check(shown, `the contract does not show that it is ${state}`);
     return { id, state, external_block, external_tx: done.transactionHash };
   }
 
@@ -243,12 +248,6 @@ export class Bridge<A extends Application = Untyped> {
     return this.#ask<{ status: string; blockNumber: string; logs: Log[] } | null>('eth_getTransactionReceipt', tx);
   }
 
-  async #logs(bridge: Reported, block: number): Promise<Log[]> {
-    const at = quantity(block);
-    const ask = (address: string) => this.#ask<Log[]>('eth_getLogs', { address, fromBlock: at, toBlock: at });
-    return (await Promise.all(contractsOf(bridge).map(ask))).flat();
-  }
-
   async #number(tag: string): Promise<number> {
     return Number((await this.#ask<{ number: string }>('eth_getBlockByNumber', tag, false)).number);
   }
@@ -257,9 +256,6 @@ export class Bridge<A extends Application = Untyped> {
     return this.#wallet.provider.request({ method, params }) as Promise<T>;
   }
 }
-
-const contractsOf = ({ contract, moves = [] }: Reported) =>
-  [contract, ...moves.map((m) => m.from)].map((address) => address.toLowerCase());
 
 function amountOf(value: string | bigint): bigint {
   check(/^[1-9]\d*$/.test(`${value}`) && BigInt(value) < 2n ** 256n, 'an amount is a whole number above 0');

@@ -43,6 +43,7 @@ test('the wallet sends nothing that would be lost', async () => {
     [/not on chain 7/, {}, { eth_chainId: '0x1' }],
     [/no bridge eth with the contract/, {}, {}, { contract: token }],
     [/stopped/, {}, {}, { stopped: true }],
+    [/closed to deposits/, {}, {}, { closed: true }],
     [/no such asset/, { asset: 'ETH' }],
     [/whole number/, { amount: '1.5' }],
     ...[contract, word(0), 'ab'.repeat(32), address.slice(2).padEnd(64, '0')].map((to) => [/nobody can own/, { to }]),
@@ -61,12 +62,12 @@ test('a deposit is credited only if the chain has the history of the contract', 
     [{ state: 'mined', blocks_left: 12 }, '0x20', contract],
     [{ state: 'final' }, '0x14', contract],
     [{ state: 'failed' }, '0x14', token],
-    [{ state: 'final' }, '0x14', token, { moves: [{ from: token }] }],
     [{ state: 'credited' }, '0x14', contract, { events: 2 }],
     [{ state: 'disputed' }, '0x14', contract, { events: 2, history: word(8) }],
   ]) {
     const receipt = { blockNumber: block, logs: [{ ...log, address: from }] };
-    const { bridge } = setUp({ eth_getTransactionReceipt: receipt, eth_getLogs: [log] }, ofNode);
+    const history = `0x${word(0)}${word(2)}${word(9)}`;
+    const { bridge } = setUp({ eth_getTransactionReceipt: receipt, eth_call: history }, ofNode);
     assert.deepEqual(await bridge.depositState('0x1'), want);
   }
 });

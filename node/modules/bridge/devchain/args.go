@@ -65,7 +65,7 @@ func (a *args) sets(i int) ledger.Sets {
 		return members
 	}
 	var limits []chain.Amount
-	at := i + a.offset(i+8)
+	at := i + a.offset(i+9)
 	for n := range a.small(at) {
 		limits = append(limits, a.Amount(at+1+n))
 	}
@@ -73,6 +73,7 @@ func (a *args) sets(i int) ledger.Sets {
 		Processor: a.Address(i), ListenerQuorum: int(uint16(a.Uint(i + 1))), ApproverQuorum: int(uint16(a.Uint(i + 2))),
 		PayGas:    uint32(a.Uint(i + 3)),
 		Delay:     uint32(a.Uint(i + 4)),
-		Listeners: list(5), Approvers: list(6), Tokens: list(7), Limits: limits,
+		Closed:    a.Uint(i+5) != 0,
+		Listeners: list(6), Approvers: list(7), Tokens: list(8), Limits: limits,
 	}
 }

@@ -28,14 +28,10 @@ type bridge struct {
 	setsHash  [32]byte
 	roles     map[ethsig.Address]role
 	version   uint64
-	events    uint64
-	history   [32]byte
+	histories [][32]byte // by the id of the event, from 0 on
 	paid      map[uint64]bool
 	checked   map[signed]ethsig.Address // signatures that an estimate has checked need not delay a block
 	guardState
-
-	predecessor, successor ethsig.Address
-	previous               *bridge // the predecessor, after it has moved here
 }
 
 type signed struct {
@@ -50,12 +46,14 @@ func deploy(address ethsig.Address, data []byte) (*bridge, func() ethwire.Log, e
 	}
 	a := args{Words: contract.Words{Data: encoded}}
 	b := &bridge{
-		version: a.Uint(1), predecessor: a.Address(2),
+		version: a.Uint(1), histories: make([][32]byte, 1),
 		address: address, chainHash: a.Word(0), paid: make(map[uint64]bool),
-		checked:    make(map[signed]ethsig.Address),
-		guardState: guardState{quotas: make(map[ethsig.Address]quota), waits: make(map[[32]byte]wait)},
+		checked: make(map[signed]ethsig.Address),
+		guardState: guardState{
+			quotas: make(map[ethsig.Address]quota), waits: make(map[[32]byte]wait), held: make(map[uint64]bool),
+		},
 	}
-	apply, err := b.configureTo(a.sets(a.offset(3)), a.Failed)
+	apply, err := b.configureTo(a.sets(a.offset(2)), a.Failed)
 	return b, apply, err
 }
 
@@ -64,8 +62,6 @@ func (b *bridge) call(l *accounting, sender ethsig.Address, value chain.Amount, 
 	var apply func() ethwire.Log
 	var err error
 	switch {
-	case b.closed():
-		return nil, refusal("Closed")
 	case a.is("deposit(bytes32,address,uint256)"):
 		apply, err = b.deposit(l, sender, value, chain.PublicKey(a.Word(0)), a.Address(1), a.Amount(2))
 	case !value.IsZero():
@@ -73,10 +69,8 @@ func (b *bridge) call(l *accounting, sender ethsig.Address, value chain.Amount, 
 	case a.is("withdraw(uint64,address,address,uint256,bytes)"):
 		apply, err = b.withdraw(l, sender,
 			&ledger.Withdrawal{ID: a.Uint(0), Token: a.Address(1), To: a.Address(2), Amount: a.Amount(3)}, a.bytes(4))
-	case a.is("configure((address,uint16,uint16,uint32,uint32,address[],address[],address[],uint256[]),bytes)"):
+	case a.is(contract.ConfigureSignature):
 		apply, err = b.configure(l, a.sets(a.offset(0)), a.bytes(1), a.Failed)
-	case a.is(contract.MoveSignature):
-		apply, err = b.move(l, a.sets(a.offset(0)), a.Address(1), a.bytes(2))
 	case a.is("guard(uint8,bytes)") && a.Uint(0) < 256:
 		apply, err = b.guard(l.now, ledger.EmergencyAction(a.Uint(0)), a.bytes(1))
 	default:
@@ -88,10 +82,7 @@ func (b *bridge) call(l *accounting, sender ethsig.Address, value chain.Amount, 
 	if err != nil {
 		return nil, err
 	}
-	return func() {
-		log := apply() // a move adds the log of the successor first
-		l.logs = append(l.logs, log)
-	}, nil
+	return func() { l.logs = append(l.logs, apply()) }, nil
 }
 
 func (b *bridge) deposit(l *accounting, sender ethsig.Address, value chain.Amount, account chain.PublicKey,
@@ -106,6 +97,8 @@ func (b *bridge) deposit(l *accounting, sender ethsig.Address, value chain.Amoun
 	switch {
 	case l.now < b.pausedUntil:
 		return nil, refusal("Paused")
+	case b.sets.Closed:
+		return nil, refusal("Closed")
 	case account == (chain.PublicKey{}):
 		return nil, refusal("BadAccount")
 	case b.roles[asset] != token:
@@ -137,7 +130,7 @@ func (b *bridge) deposit(l *accounting, sender ethsig.Address, value chain.Amoun
 func (b *bridge) withdraw(l *accounting, sender ethsig.Address, w *ledger.Withdrawal,
 	signatures []byte,
 ) (func() ethwire.Log, error) {
-	if b.isPaid(w.ID) {
+	if b.paid[w.ID] {
 		return nil, refusal("AlreadyDone")
 	}
 	if l.now < b.pausedUntil {
@@ -159,7 +152,7 @@ func (b *bridge) withdraw(l *accounting, sender ethsig.Address, w *ledger.Withdr
 	switch {
 	case !held && !fits:
 		return func() ethwire.Log {
-			b.holds++
+			b.held[w.ID] = true
 			b.heldUntil = b.beginWait(l, digest)
 			held := contract.Held{Withdrawal: w.ID, Token: w.Token, To: w.To, Amount: w.Amount, Until: b.heldUntil}
 			return held.Log(b.address)
@@ -175,15 +168,16 @@ func (b *bridge) withdraw(l *accounting, sender ethsig.Address, w *ledger.Withdr
 		if paid {
 			pay()
 		}
-		if held && !stopped {
-			if b.holds--; b.holds == 0 {
-				b.heldUntil = 0
-			}
+		if delete(b.held, w.ID); len(b.held) == 0 {
+			b.heldUntil = 0
 		}
 		if paid && !held {
 			b.quotas[w.Token] = after
 		}
-		return b.record(ledger.Event{Kind: ledger.KindDone, Withdrawal: w.ID, Paid: paid, Payer: sender})
+		return b.record(ledger.Event{
+			Kind: ledger.KindDone, Withdrawal: w.ID, Paid: paid, Payer: sender,
+			Token: w.Token, To: w.To, Amount: w.Amount,
+		})
 	}, nil
 }
 
@@ -199,7 +193,7 @@ func (b *bridge) configure(l *accounting, next ledger.Sets, signatures []byte,
 		return nil, refusal("BadSignatures")
 	}
 	if hash != b.setsHash {
-		if announce, err := b.announce(l, digest, hash, ethsig.Address{}); announce != nil || err != nil {
+		if announce, err := b.announce(l, digest, hash); announce != nil || err != nil {
 			return announce, err
 		}
 	}
@@ -239,10 +233,9 @@ func (b *bridge) domain() *contract.Domain {
 }
 
 func (b *bridge) record(e ledger.Event) ethwire.Log {
-	b.events++
-	e.ID = b.events
-	b.history = e.Extend(b.history)
-	return contract.EncodeLog(b.address, &e, b.history)
+	e.ID = uint64(len(b.histories))
+	b.histories = append(b.histories, e.Extend(b.histories[e.ID-1]))
+	return contract.EncodeLog(b.address, &e, b.histories[e.ID])
 }
 
 // signers returns the accounts that signed the digest. It returns false if a signature is invalid.
@@ -277,8 +270,9 @@ func ascending(list []ethsig.Address) bool {
 func (b *bridge) view(now uint64, data []byte) ([]byte, error) {
 	a := decodeCall(data)
 	switch {
-	case a.is("events()"):
-		return contract.Uint(b.events), nil
+	case a.is("historyUpTo(uint64)"):
+		id := min(a.Uint(0), uint64(len(b.histories)-1))
+		return slices.Concat(contract.Uint(now), contract.Uint(id), b.histories[id][:]), nil
 	case a.is("version()"):
 		return contract.Uint(b.version), nil
 	case a.is("guardState()"):
@@ -288,12 +282,6 @@ func (b *bridge) view(now uint64, data []byte) ([]byte, error) {
 		return contract.Uint(b.waitingSince), nil
 	case a.is("chain()"):
 		return b.chainHash[:], nil
-	case a.is("predecessor()"):
-		return contract.Address(b.predecessor), nil
-	case a.is("successor()"):
-		return contract.Address(b.successor), nil
-	case a.is("history()"):
-		return b.history[:], nil
 	case a.is("sets()"):
 		return b.setsHash[:], nil
 	case a.is("paid(uint256)"):

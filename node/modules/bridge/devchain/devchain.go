@@ -69,6 +69,7 @@ type Chain struct {
 	mu         sync.Mutex
 	number     uint64        // of the newest block
 	now        uint64        // time of the newest block, in Unix seconds
+	times      []blockTime   // the blocks since the start that are later than the one before
 	ahead      time.Duration // of the machine's clock
 	blocks     []block       // those with transactions
 	accounting *accounting
@@ -79,6 +80,8 @@ type block struct {
 	number, time uint64
 	txs          []*signedTx
 }
+
+type blockTime struct{ number, time uint64 }
 
 type signedTx struct {
 	*ethwire.Tx
@@ -101,6 +104,7 @@ func New(config Config) (*Chain, error) {
 		}
 	}
 	c.accounting = replay(c.blocks)
+	c.times = []blockTime{{c.number, c.now}}
 	return c, nil
 }
 
@@ -150,7 +154,10 @@ func (c *Chain) Skip(d time.Duration) {
 }
 
 func (c *Chain) mine(seconds uint64) error {
-	c.now = max(c.now, seconds)
+	if seconds > c.now {
+		c.now = seconds
+		c.times = append(c.times, blockTime{c.number + 1, seconds})
+	}
 	c.accounting.now = c.now
 	b := block{number: c.number + 1, time: c.now}
 	for included := true; included; {
@@ -203,6 +210,16 @@ func replay(blocks []block) *accounting {
 		}
 	}
 	return l
+}
+
+// timeOf returns the time of a block, 0 for one before the start of the process.
+func (c *Chain) timeOf(number uint64) uint64 {
+	for _, b := range slices.Backward(c.times) {
+		if b.number <= number {
+			return b.time
+		}
+	}
+	return 0
 }
 
 // after returns the state after a block.

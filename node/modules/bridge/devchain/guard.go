@@ -13,8 +13,9 @@ import (
 // guardState has the limits, the delays and the pause of a bridge. Times are Unix seconds.
 type guardState struct {
 	pausedUntil, heldUntil, keysAt uint64
-	pauses, stops, holds           uint64
-	waitingSince                   uint64 // a block
+	pauses, stops                  uint64
+	held                           map[uint64]bool // by withdrawal
+	waitingSince                   uint64          // a block
 	nextPause                      [3]uint64
 	quotas                         map[ethsig.Address]quota
 	waits                          map[[32]byte]wait
@@ -49,14 +50,14 @@ func (b *bridge) spend(now uint64, token ethsig.Address, amount chain.Amount) (q
 }
 
 // announce is _hasWaited of Bridge.sol. Both results are nil if the signed call for sets is due.
-func (b *bridge) announce(l *accounting, digest, hash [32]byte, to ethsig.Address) (func() ethwire.Log, error) {
+func (b *bridge) announce(l *accounting, digest, hash [32]byte) (func() ethwire.Log, error) {
 	waited, announced := b.waits[digest]
 	switch {
 	case b.sets.Delay == 0:
 	case !announced:
 		return func() ethwire.Log {
 			b.keysAt = b.beginWait(l, digest)
-			order := contract.Announced{Version: b.version + 1, Sets: hash, Successor: to, Until: b.keysAt}
+			order := contract.Announced{Version: b.version + 1, Sets: hash, Until: b.keysAt}
 			return order.Log(b.address)
 		}, nil
 	case l.now < waited.until:
@@ -122,7 +123,7 @@ func (b *bridge) guard(now uint64, action ledger.EmergencyAction, signatures []b
 		case ledger.EmergencyResume:
 			b.pausedUntil = 0
 		case ledger.EmergencyStop:
-			b.holds = 0
+			clear(b.held)
 			b.heldUntil = 0
 		}
 		*round++

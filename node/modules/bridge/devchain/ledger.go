@@ -152,9 +152,9 @@ func (l *accounting) callToken(sender ethsig.Address, data []byte) (func(), erro
 }
 
 // view answers a call that changes nothing.
-func (l *accounting) view(to ethsig.Address, data []byte) ([]byte, error) {
+func (l *accounting) view(now uint64, to ethsig.Address, data []byte) ([]byte, error) {
 	if b := l.bridges[to]; b != nil {
-		return b.view(l.now, data)
+		return b.view(now, data)
 	}
 	if a := decodeCall(data); to == Token && a.is("balanceOf(address)") && !a.Failed {
 		return contract.Amount(l.balances[holding{Token, a.Address(0)}]), nil

@@ -150,7 +150,7 @@ func (c *Chain) serve(q *request) (any, error) {
 		if err != nil || call.To == nil {
 			return nil, errors.Join(errRefused, err)
 		}
-		returned, err := c.after(number).view(*call.To, call.Data)
+		returned, err := c.after(number).view(c.timeOf(number), *call.To, call.Data)
 		return ethwire.Data(returned), err
 	case "eth_sendRawTransaction":
 		var raw ethwire.Data
@@ -192,6 +192,7 @@ func (c *Chain) logs(q *request) (any, error) {
 	var filter struct {
 		Address            ethsig.Address
 		FromBlock, ToBlock ethwire.Quantity
+		Topics             contract.Topics
 	}
 	if len(q.Params) == 0 {
 		return nil, errors.New("missing filter")
@@ -201,7 +202,8 @@ func (c *Chain) logs(q *request) (any, error) {
 	}
 	found := []ethwire.Log{}
 	for _, l := range c.accounting.logs {
-		if l.Address == filter.Address && l.BlockNumber >= filter.FromBlock && l.BlockNumber <= filter.ToBlock {
+		if l.Address == filter.Address && l.BlockNumber >= filter.FromBlock && l.BlockNumber <= filter.ToBlock &&
+			filter.Topics.Match(&l) {
 			found = append(found, l)
 		}
 	}

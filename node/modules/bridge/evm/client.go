@@ -8,18 +8,19 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"reflect"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // Config describes a contract and the way to it.
 type Config struct {
-	// URLs of JSON-RPC providers, in order of preference.
+	// URLs of JSON-RPC providers. The package comment explains how several are used.
 	URLs []string
 	// ChainID is the number of the external chain.
 	ChainID uint64
@@ -92,9 +93,6 @@ type Client struct {
 	outbox    outbox
 	first     atomic.Int64  // index of the provider that is used first
 	calls     atomic.Uint64 // numbers the calls of execute
-
-	mu    sync.Mutex
-	quiet quiet // where the search for events begins
 }
 
 // New returns a client. It sends no request.
@@ -156,6 +154,66 @@ func (c *Client) try(ctx context.Context, operation func(*provider) error) error
 		}
 	}
 	return errors.Join(problems...)
+}
+
+// ErrProvidersDiffer is returned when two providers give different answers about the same block.
+var ErrProvidersDiffer = errors.New("the providers give different answers")
+
+// each runs the operation with every provider, up to the first error.
+func (c *Client) each(ctx context.Context, operation func(*provider) error) error {
+	for i, p := range c.providers {
+		err := p.check(ctx, c.config.ChainID)
+		if err == nil {
+			err = operation(p)
+		}
+		if err != nil {
+			c.Close() // as in try
+			return fmt.Errorf("provider %d: %w", i+1, err)
+		}
+	}
+	return nil
+}
+
+// agree asks every provider, and returns their common answer (PROTOCOL B25).
+func agree[T any](ctx context.Context, c *Client, ask func(*provider) (T, error)) (T, error) {
+	var first, none T
+	err := c.each(ctx, func(p *provider) error {
+		answer, err := ask(p)
+		if p == c.providers[0] {
+			first = answer
+		} else if err == nil && !reflect.DeepEqual(answer, first) {
+			return ErrProvidersDiffer
+		}
+		return err
+	})
+	if err != nil {
+		return none, err
+	}
+	return first, nil
+}
+
+// newest returns the newest block that is final for any provider, as soon as it is final for all. With an older
+// block, one provider could hide recent events.
+func (c *Client) newest(ctx context.Context, f finality) (newest uint64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
+	defer cancel()
+	has := map[*provider]uint64{}
+	if err := c.each(ctx, func(p *provider) (err error) {
+		has[p], err = p.final(ctx, f)
+		newest = max(newest, has[p])
+		return err
+	}); err != nil {
+		return 0, err
+	}
+	return newest, c.each(ctx, func(p *provider) (err error) {
+		for err == nil && has[p] < newest {
+			if !wait.Sleep(ctx, 100*time.Millisecond) {
+				return fmt.Errorf("it is at block %d, and another provider at block %d", has[p], newest)
+			}
+			has[p], err = p.final(ctx, f)
+		}
+		return err
+	})
 }
 
 // use lets the next operation begin with provider n. After the last one comes the first.

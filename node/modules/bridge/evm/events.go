@@ -12,244 +12,117 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-var (
-	// ErrNotFinal is returned by [Client.History] when the block is not final yet for this provider.
-	ErrNotFinal = errors.New("the external block is not final yet")
-	// ErrNotSeen is an [ErrNotFinal] for an event that the provider's newest block does not count either.
-	ErrNotSeen = fmt.Errorf("%w, and the provider has not seen the event", ErrNotFinal)
-	// ErrNoEvent is returned when the block of a known event does not have it. Then the external chain has replaced
-	// final blocks, or the baton chain has executed an invented event, or the provider is wrong.
-	ErrNoEvent = errors.New("the external chain does not have the event")
-)
-
-// errMissing is returned when the contract's count of events includes one that the provider does not return.
-var errMissing = errors.New("the provider does not return event")
+// ErrNoLog is returned when a provider does not return an expected log. That proves nothing: a node that lags or has
+// pruned its logs answers with an empty list.
+var ErrNoLog = errors.New("the provider does not return the log")
 
 const (
 	firstSpan = 2000 // blocks in the first request for logs
 	maxSpan   = 100_000
-	maxLag    = 10_000 // blocks by which a provider may be behind the final block of others
+	maxEvents = 256 // in one request for logs
 )
 
-// quiet remembers that there is no event after this one up to a final block. It only saves work: if the block is wrong,
-// the search begins again at the block of the last known event.
-type quiet struct{ after, block uint64 }
+// History is the beginning of a contract's events, as its state has it after a block.
+type History struct {
+	// Block is the number of the block, and Time its Unix time.
+	Block, Time uint64
+	// Hash is the running hash of the first so many Events.
+	Events uint64
+	Hash   [32]byte
+}
 
-// Events returns final events with the ids after+1, after+2, and so on, at most limit. after is the newest known event,
-// 0 if there is none, and at is its block, or the block of the contract's deployment. There may be no new events, which
-// is no error. Events returns [ErrNoEvent] if the known event is not in its block.
-func (c *Client) Events(ctx context.Context, after, at uint64, limit int) (events []ledger.Event, err error) {
-	err = c.try(ctx, func(p *provider) error {
-		events, err = c.events(ctx, p, after, at, limit)
-		return err
+// History returns the history up to an event in the newest final block. If that block does not have the event, the
+// result has fewer events. start is the block of the contract's deployment.
+func (c *Client) History(ctx context.Context, id, start uint64) (History, error) {
+	final, err := c.newest(ctx, c.finality)
+	if err != nil || final < start {
+		return History{Block: final}, err
+	}
+	return agree(ctx, c, func(p *provider) (History, error) { return c.history(ctx, p, id, final) })
+}
+
+func (c *Client) history(ctx context.Context, p *provider, id, block uint64) (History, error) {
+	w, err := p.view(ctx, c.config.Contract, contract.HistoryUpTo(id), ethwire.Quantity(block), 3)
+	h := History{Block: block, Time: w.Uint(0), Events: w.Uint(1), Hash: w.Word(2)}
+	if err == nil && (h.Events > id || h.Events == 0 && id > 0) { // the deployment is event 1
+		err = errors.New("eth_call: malformed result: an impossible number of events")
+	}
+	return h, checked(w, err)
+}
+
+// Events returns final events with the ids after+1, after+2, and so on, at most limit and at most 256. There may be
+// none, which is no error. The search ends at block start. Events returns [ErrNoLog] if the contract counts an event
+// that the provider does not return.
+func (c *Client) Events(ctx context.Context, after, start uint64, limit int) ([]ledger.Event, error) {
+	final, err := c.newest(ctx, c.finality)
+	if err != nil || final < start {
+		return nil, err
+	}
+	return c.EventsUntil(ctx, after, start, final, limit)
+}
+
+// EventsUntil is [Client.Events] for the blocks up to end, final or not.
+func (c *Client) EventsUntil(ctx context.Context, after, start, end uint64, limit int) ([]ledger.Event, error) {
+	return agree(ctx, c, func(p *provider) ([]ledger.Event, error) {
+		last, err := c.history(ctx, p, after+uint64(min(limit, maxEvents)), end)
+		if err != nil || last.Events <= after {
+			return nil, err
+		}
+		known, err := c.history(ctx, p, after, end)
+		if err != nil {
+			return nil, err
+		}
+		topics := contract.EventTopics(after+1, last.Events)
+		logs, err := p.logs(ctx, c.config.Contract, topics, start, end, int(last.Events-after))
+		if err != nil {
+			return nil, err
+		}
+		return decodeEvents(logs, known, last)
 	})
-	return events, err
 }
 
-func (c *Client) events(ctx context.Context, p *provider, after, at uint64, limit int) ([]ledger.Event, error) {
-	final, err := p.final(ctx, c.finality)
-	if err != nil {
-		return nil, err
+// decodeEvents returns the events of logs, if they lead from one history to the other.
+func decodeEvents(logs []ethwire.Log, from, to History) (events []ledger.Event, err error) {
+	if uint64(len(logs)) < to.Events-from.Events {
+		return nil, fmt.Errorf("%w of each event from %d to %d", ErrNoLog, from.Events+1, to.Events)
 	}
-	count, err := p.viewUint(ctx, c.config.Contract, "events")
-	if err != nil {
-		return nil, err
-	}
-	if count <= after {
-		c.setQuiet(after, final)
-		return nil, nil
-	}
-	history, err := c.history(ctx, p, after, at)
-	if err != nil {
-		return nil, err
-	}
-	if from := c.quietSince(after); from > at {
-		events, err := c.search(ctx, p, sequence{last: after, history: history}, from, final, limit)
-		if !errors.Is(err, errMissing) {
-			return events, err
-		}
-	}
-	return c.search(ctx, p, sequence{last: after, history: history}, at, final, limit)
-}
-
-func (c *Client) setQuiet(after, block uint64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.quiet = quiet{after, block}
-}
-
-func (c *Client) quietSince(after uint64) uint64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.quiet.after != after {
-		return 0
-	}
-	return c.quiet.block
-}
-
-// search adds the events from block from on to the sequence. It returns errMissing if the next event is in no block,
-// final or not.
-func (c *Client) search(ctx context.Context, p *provider, s sequence, from, final uint64,
-	limit int,
-) ([]ledger.Event, error) {
-	after := s.last
-	if err := s.read(ctx, p, c.config.Contract, from, final, limit); err != nil {
-		return nil, err
-	}
-	if len(s.events) > 0 {
-		return s.events[:min(limit, len(s.events))], nil
-	}
-	// The event exists, so it must be in a later block.
-	c.setQuiet(after, final)
-	head, err := p.head(ctx, "latest")
-	if err != nil {
-		return nil, err
-	}
-	if err := s.read(ctx, p, c.config.Contract, max(from, final+1), head, 1); err != nil {
-		return nil, err
-	}
-	if len(s.events) == 0 {
-		c.setQuiet(after, 0)
-		return nil, fmt.Errorf("%w %d", errMissing, after+1)
-	}
-	return nil, nil
-}
-
-// sequence collects events without a gap.
-type sequence struct {
-	last    uint64   // id of the newest event
-	history [32]byte // after it
-	events  []ledger.Event
-}
-
-// read adds the events in the blocks from..to. It ends early when the sequence has enough of them.
-func (s *sequence) read(ctx context.Context, p *provider, address ethsig.Address, from, to uint64, enough int) error {
-	for from <= to && len(s.events) < enough {
-		logs, next, err := p.logs(ctx, address, from, to)
-		if err != nil {
-			return err
-		}
-		if err := s.add(logs); err != nil {
-			return err
-		}
-		from = next
-	}
-	return nil
-}
-
-func (s *sequence) add(logs []ethwire.Log) error {
+	hash := from.Hash
 	for i := range logs {
-		e, history, err := contract.DecodeLog(&logs[i])
+		e, _, err := contract.DecodeLog(&logs[i])
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if e.ID <= s.last {
-			continue // in the block where the search begins
-		}
-		if e.ID != s.last+1 {
-			return fmt.Errorf("%w %d, but %d", errMissing, s.last+1, e.ID)
-		}
-		if e.Extend(s.history) != history {
-			return fmt.Errorf("event %d does not match the contract's history", e.ID)
-		}
-		s.last = e.ID
-		s.history = history
-		s.events = append(s.events, e)
+		hash = e.Extend(hash)
+		events = append(events, e)
 	}
-	return nil
+	if hash != to.Hash {
+		return nil, fmt.Errorf("the events %d to %d do not match the contract's history", from.Events+1, to.Events)
+	}
+	return events, nil
 }
 
-// History returns the contract's running hash of all events up to this one, which is in block at. For event 0 it is
-// zero. It returns [ErrNotFinal] or [ErrNoEvent] if there is no such final event.
-func (c *Client) History(ctx context.Context, id, at uint64) (history [32]byte, err error) {
-	err = c.try(ctx, func(p *provider) error {
-		final, err := p.final(ctx, c.finality)
-		if err != nil {
-			return err
-		}
-		if at > final {
-			return c.notFinal(ctx, p, id, at)
-		}
-		history, err = c.history(ctx, p, id, at)
-		return err
-	})
-	for _, wait := range []error{ErrNotSeen, ErrNotFinal} {
-		if errors.Is(err, wait) { // also if another provider has the block, but not the event
-			return history, wait
-		}
-	}
-	return history, err
-}
-
-// notFinal returns [ErrNotFinal] for an event in a block that is not final yet, or [ErrNoEvent] if the event is in an
-// earlier block. Without that, lying listeners could stop the bridge in silence, with a block that will not exist for
-// years.
-func (c *Client) notFinal(ctx context.Context, p *provider, id, at uint64) error {
-	count, err := p.viewUint(ctx, c.config.Contract, "events")
-	if err != nil {
-		return err
-	}
-	head, err := p.head(ctx, latest) // after the count, so the counted events are not behind it
-	if err != nil {
-		return err
-	}
-	if count >= id && at > head {
-		return fmt.Errorf("%w %d in block %d, but before", ErrNoEvent, id, at)
-	}
-	if at > head+maxLag {
-		return fmt.Errorf("%w %d: its block %d is far ahead of the newest one, %d", ErrNoEvent, id, at, head)
-	}
-	if count < id {
-		return ErrNotSeen
-	}
-	return ErrNotFinal
-}
-
-func (c *Client) history(ctx context.Context, p *provider, id, at uint64) (history [32]byte, err error) {
-	if id == 0 {
-		return history, nil
-	}
-	logs, _, err := p.logs(ctx, c.config.Contract, at, at)
-	if err != nil {
-		return history, err
-	}
-	for i := range logs {
-		e, h, err := contract.DecodeLog(&logs[i])
-		if err != nil {
-			return history, err
-		}
-		if e.ID == id {
-			return h, nil
-		}
-	}
-	return history, fmt.Errorf("%w %d in block %d", ErrNoEvent, id, at)
-}
-
-// logs is allLogs without the notices.
-func (p *provider) logs(ctx context.Context, address ethsig.Address, from, to uint64) ([]ethwire.Log, uint64, error) {
-	logs, next, err := p.allLogs(ctx, address, from, to)
-	return slices.DeleteFunc(logs, func(l ethwire.Log) bool { return contract.IsNotice(&l) }), next, err
-}
-
-// allLogs returns the logs in the blocks from..to, and the first block that it has not read. It reads fewer blocks if
-// the provider refuses long ranges, and remembers that.
-func (p *provider) allLogs(ctx context.Context, address ethsig.Address, from, to uint64) ([]ethwire.Log, uint64, error,
-) {
-	for {
+// logs returns logs of the blocks from..to in their order. It reads the newest blocks first, until it has enough logs.
+// It reads fewer blocks at a time if the provider refuses long ranges, and remembers that.
+func (p *provider) logs(ctx context.Context, address ethsig.Address, topics contract.Topics, from, to uint64,
+	enough int,
+) (all []ethwire.Log, err error) {
+	for end := to + 1; from < end && len(all) < enough; {
 		p.mu.Lock()
-		end := min(to, from+p.span-1)
+		blocks := min(end-from, p.span)
 		p.mu.Unlock()
 		var logs []ethwire.Log
 		err := p.call(ctx, &logs, "eth_getLogs", map[string]any{
-			"address": address, "fromBlock": ethwire.Quantity(from), "toBlock": ethwire.Quantity(end),
+			"address": address, "topics": topics,
+			"fromBlock": ethwire.Quantity(end - blocks), "toBlock": ethwire.Quantity(end - 1),
 		})
 		if err == nil {
-			err = checkLogs(logs, address, from, end)
+			err = checkLogs(logs, address, topics, end-blocks, end-1)
 		}
-		blocks := end - from + 1
 		if err == nil {
 			p.learnSpan(blocks, true)
-			return logs, end + 1, nil
+			all = slices.Concat(logs, all)
+			end -= blocks
+			continue
 		}
 		// The range, the answer or the time was too long for this provider. Providers have no common error for that.
 		var answer *rpcError
@@ -258,9 +131,10 @@ func (p *provider) allLogs(ctx context.Context, address ethsig.Address, from, to
 			p.learnSpan(blocks, false)
 		}
 		if blocks == 1 || !tooLong || ctx.Err() != nil {
-			return nil, 0, err
+			return nil, err
 		}
 	}
+	return all, nil
 }
 
 // learnSpan halves the span after a failure, and raises it after a success of that length.
@@ -275,11 +149,11 @@ func (p *provider) learnSpan(blocks uint64, ok bool) {
 }
 
 // checkLogs finds answers to another question.
-func checkLogs(logs []ethwire.Log, address ethsig.Address, from, to uint64) error {
+func checkLogs(logs []ethwire.Log, address ethsig.Address, topics contract.Topics, from, to uint64) error {
 	for i := range logs {
 		at := uint64(logs[i].BlockNumber)
-		if logs[i].Address != address || logs[i].Removed || at < from || at > to {
-			return errors.New("a log of another contract or block")
+		if logs[i].Address != address || logs[i].Removed || at < from || at > to || !topics.Match(&logs[i]) {
+			return errors.New("a log of another contract, block or topic")
 		}
 		from = at
 	}

@@ -2,7 +2,6 @@ package evm_test
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -56,7 +55,7 @@ func (w *world) checkEvents(events []ledger.Event, want int) {
 		history = e.Extend(history)
 	}
 	got, err := w.client(evm.Config{}).History(w.Context(), uint64(want), events[want-1].At)
-	if err != nil || got != history {
+	if err != nil || got.Hash != history {
 		w.Errorf("history %x, %v, want %x", got, err, history)
 	}
 }
@@ -112,7 +111,7 @@ func TestEvents(t *testing.T) {
 	if events, err := c.Events(t.Context(), 8, at, 10); err != nil || len(events) != 1 {
 		t.Fatal(events, err)
 	}
-	if n := p.count("eth_getLogs"); n != 2 { // the block of the known event, and the new blocks
+	if n := p.count("eth_getLogs"); n != 1 {
 		t.Errorf("%d requests for logs", n)
 	}
 }
@@ -131,7 +130,7 @@ func TestFinality(t *testing.T) {
 			if events, err := c.Events(t.Context(), last.ID, last.At, 10); err != nil || len(events) != 0 {
 				t.Errorf("%s: %d events after %d confirmations, %v", finality, len(events), n, err)
 			}
-			if _, err := c.History(t.Context(), last.ID+1, at); !errors.Is(err, evm.ErrNotFinal) {
+			if h, err := c.History(t.Context(), last.ID+1, w.start); err != nil || h.Events != last.ID {
 				t.Errorf("%s: history after %d confirmations: %v", finality, n, err)
 			}
 			w.mine(1)
@@ -167,7 +166,7 @@ func depositAt(w *world) uint64 {
 	return h.Block
 }
 
-// A faulty provider is replaced by the next one. Alone, it causes an error, and never a wrong result.
+// A faulty provider causes an error, and never a wrong result. A good provider does not overrule it.
 func TestFaultyProviders(t *testing.T) {
 	w := newWorld(t)
 	w.deposit(6)
@@ -199,6 +198,7 @@ func TestFaultyProviders(t *testing.T) {
 			reply(w, `{"error":{"code":-32005,"message":"`+strings.Repeat("x", 1000)+`"}}`)
 			return true
 		},
+		"zeros":   on("eth_call", answer(`"0x`+strings.Repeat("00", 96)+`"`)),
 		"no logs": on("eth_getLogs", answer("[]")),
 		"one event gone": w.changeLogs(func(logs []ethwire.Log) []ethwire.Log {
 			return append(logs[:2:2], logs[3:]...)
@@ -225,13 +225,9 @@ func TestFaultyProviders(t *testing.T) {
 			} else if strings.Contains(err.Error(), "secret") || len(err.Error()) > 1000 {
 				t.Errorf("the error has the URL, or is too long: %v", err)
 			}
-			both := w.client(evm.Config{URLs: []string{bad.url, good.url}, Timeout: timeout})
-			w.checkEvents(collect(w, both, 100), 7)
-			if before := bad.count("eth_getLogs") + bad.count("eth_chainId"); before > 0 {
-				collect(w, both, 100)
-				if bad.count("eth_getLogs")+bad.count("eth_chainId") != before {
-					t.Error("the client goes back to the faulty provider")
-				}
+			both := w.client(evm.Config{URLs: []string{good.url, bad.url}, Timeout: timeout})
+			if events, err := both.Events(t.Context(), 0, w.start, 100); err == nil {
+				t.Errorf("with a good provider: events %v", events)
 			}
 		})
 	}
@@ -298,7 +294,7 @@ func TestFinalReorganisation(t *testing.T) {
 	if err := w.chain.Reorg(h.Block-last.At+1, true); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.History(t.Context(), last.ID, last.At); !errors.Is(err, evm.ErrNoEvent) {
+	if h, err := c.History(t.Context(), last.ID, w.start); err != nil || h.Events != last.ID-1 {
 		t.Errorf("history of a removed event: %v", err)
 	}
 	if events, err := c.Events(t.Context(), last.ID, last.At, 10); err != nil || len(events) != 0 {
@@ -306,25 +302,31 @@ func TestFinalReorganisation(t *testing.T) {
 	}
 }
 
-// A provider that keeps the client busy for ever, here with a final block that is far ahead, does not stop it if there
-// are others.
-func TestBusyProvider(t *testing.T) {
+// liars returns a client for each order of an honest provider and one that reports another balance.
+func (w *world) liars() []*evm.Client {
+	liar := w.provider(on("eth_getBalance", answer(`"0x7"`))).url
+	return []*evm.Client{
+		w.client(evm.Config{URLs: []string{liar, w.url}}), w.client(evm.Config{URLs: []string{w.url, liar}}),
+	}
+}
+
+func TestProvidersMustAgree(t *testing.T) {
 	w := newWorld(t)
 	w.deposit(1)
-	w.mine(40)
-	bad := w.provider(on("eth_getBlockByNumber", answer(`{"number":"0x7fffffffffffffff","baseFeePerGas":"0x1"}`)))
-	c := w.client(evm.Config{URLs: []string{bad.url, w.url}})
-	var err error
-	for range 2 {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		var events []ledger.Event
-		events, err = c.Events(ctx, 0, w.start, 10)
-		cancel()
-		if err == nil && len(events) == 2 {
-			return
+	ether := []ethsig.Address{{}}
+	for _, c := range w.liars() {
+		if h, err := c.Holdings(t.Context(), ether); !errors.Is(err, evm.ErrProvidersDiffer) {
+			t.Errorf("%+v, %v", h, err)
 		}
 	}
-	t.Errorf("no events: %v", err)
+	var asked atomic.Int64
+	behind := w.provider(on("eth_getBlockByNumber", func(out http.ResponseWriter, method string, body []byte) bool {
+		return asked.Add(1) == 1 && answer(fmt.Sprintf(`{"number":"0x%x"}`, w.start))(out, method, body)
+	}))
+	h, err := w.client(evm.Config{URLs: []string{behind.url, w.url}}).Holdings(t.Context(), ether)
+	if err != nil || h.Events != 2 {
+		t.Errorf("with a provider that is behind at first: %+v, %v", h, err)
+	}
 }
 
 // The provider's balancer has led the first connection to a server that fails.

@@ -3,8 +3,9 @@ package evm
 import (
 	"context"
 	"errors"
+	"fmt"
+	"math"
 
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
@@ -36,37 +37,43 @@ func (g *GuardState) Round(action ledger.EmergencyAction) uint64 {
 // GuardState reads the newest block, final or not.
 func (c *Client) GuardState(ctx context.Context) (g GuardState, err error) {
 	err = c.try(ctx, func(p *provider) error {
-		w, err := p.view(ctx, c.config.Contract, contract.View("guardState"), latest, 6)
-		g = GuardState{w.Uint(0), w.Uint(1), w.Uint(2), w.Uint(3), w.Uint(4), w.Uint(5)}
-		return checked(w, err)
+		g, err = c.guardState(ctx, p, latest)
+		return err
 	})
 	return g, err
 }
 
+func (c *Client) guardState(ctx context.Context, p *provider, block any) (GuardState, error) {
+	w, err := p.view(ctx, c.config.Contract, contract.View("guardState"), block, 6)
+	g := GuardState{w.Uint(0), w.Uint(1), w.Uint(2), w.Uint(3), w.Uint(4), w.Uint(5)}
+	return g, checked(w, err)
+}
+
 // Waiting returns the signed calls that wait in the newest block, final or not. It reads all logs since the last time
 // that none did.
-func (c *Client) Waiting(ctx context.Context) (w contract.Waiting, err error) {
-	g, err := c.GuardState(ctx)
-	if err != nil || g.HeldUntil == 0 && g.KeysAt == 0 {
-		return w, err
+func (c *Client) Waiting(ctx context.Context) (contract.Waiting, error) {
+	head, err := c.newest(ctx, finality{tag: latest})
+	if err != nil {
+		return contract.Waiting{}, err
 	}
-	err = c.try(ctx, func(p *provider) error {
-		w = contract.Waiting{}
+	return agree(ctx, c, func(p *provider) (w contract.Waiting, err error) {
+		g, err := c.guardState(ctx, p, ethwire.Quantity(head))
+		if err != nil || g.HeldUntil == 0 && g.KeysAt == 0 {
+			return w, err
+		}
 		from, err := p.viewUint(ctx, c.config.Contract, "waitingSince")
 		if err != nil {
-			return err
+			return w, err
 		}
-		head, err := p.head(ctx, latest)
-		for err == nil && from <= head {
-			var logs []ethwire.Log
-			logs, from, err = p.allLogs(ctx, c.config.Contract, from, head)
-			for i := 0; i < len(logs) && err == nil; i++ {
-				err = w.Apply(&logs[i])
-			}
+		logs, err := p.logs(ctx, c.config.Contract, contract.WaitingTopics(), from, head, math.MaxInt)
+		for i := 0; i < len(logs) && err == nil; i++ {
+			err = w.Apply(&logs[i])
 		}
-		return err
+		if err == nil && (g.HeldUntil != 0 && len(w.Payments) == 0 || g.KeysAt != 0 && len(w.Sets) == 0) {
+			err = fmt.Errorf("%w of a signed call that waits", ErrNoLog)
+		}
+		return w, err
 	})
-	return w, err
 }
 
 // Keys describes the sets of a contract.
@@ -74,15 +81,13 @@ type Keys struct {
 	Version uint64
 	// Hash is their [ledger.Sets.Hash].
 	Hash [32]byte
-	// Successor is the contract to which this one has moved with these sets, or zero.
-	Successor ethsig.Address
 }
 
 // Keys reads the newest block, final or not.
 func (c *Client) Keys(ctx context.Context) (k Keys, err error) {
 	err = c.try(ctx, func(p *provider) error {
-		w, err := p.views(ctx, c.config.Contract, latest, "successor", "version", "sets")
-		k = Keys{Successor: w.Address(0), Version: w.Uint(1), Hash: w.Word(2)}
+		w, err := p.views(ctx, c.config.Contract, latest, "version", "sets")
+		k = Keys{Version: w.Uint(0), Hash: w.Word(1)}
 		return checked(w, err)
 	})
 	return k, err

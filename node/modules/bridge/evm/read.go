@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/big"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -159,8 +160,6 @@ type Holdings struct {
 	// Events and History are the id of the newest event, and the running hash.
 	Events  uint64
 	History [32]byte
-	// Successor is the contract to which this one has moved, or zero.
-	Successor ethsig.Address
 	// Amounts are those that the contract holds, by token.
 	Amounts map[ethsig.Address]chain.Amount
 }
@@ -168,30 +167,18 @@ type Holdings struct {
 // Holdings reads all values after the same block. With the final events up to [Holdings.Events], they show whether the
 // baton chain's assets are backed.
 func (c *Client) Holdings(ctx context.Context, tokens []ethsig.Address) (*Holdings, error) {
-	var h Holdings
-	err := c.try(ctx, func(p *provider) error {
-		head, err := p.head(ctx, latest)
-		if err != nil {
-			return err
-		}
-		block := ethwire.Quantity(head)
-		w, err := p.views(ctx, c.config.Contract, block, "events", "history", "successor")
-		h = Holdings{Block: head, Events: w.Uint(0), History: w.Word(1), Successor: w.Address(2)}
-		if err := checked(w, err); err != nil {
-			return err
-		}
-		h.Amounts = make(map[ethsig.Address]chain.Amount)
-		for _, token := range tokens {
-			if h.Amounts[token], err = p.balance(ctx, token, c.config.Contract, block); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	head, err := c.newest(ctx, finality{tag: latest})
 	if err != nil {
 		return nil, err
 	}
-	return &h, nil
+	return agree(ctx, c, func(p *provider) (*Holdings, error) {
+		all, err := c.history(ctx, p, math.MaxUint64, head)
+		h := &Holdings{Block: head, Events: all.Events, History: all.Hash, Amounts: map[ethsig.Address]chain.Amount{}}
+		for i := 0; i < len(tokens) && err == nil; i++ {
+			h.Amounts[tokens[i]], err = p.balance(ctx, tokens[i], c.config.Contract, ethwire.Quantity(head))
+		}
+		return h, err
+	})
 }
 
 // Sent returns the number of transactions of the config's key that are in blocks. Refused ones count.

@@ -1,6 +1,7 @@
 package evm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,7 +40,7 @@ func depositsIn(b *api.Bridge, logs []ethwire.Log) []api.DepositAmount {
 	amounts := []api.DepositAmount{}
 	for i := range logs {
 		e, _, err := contract.DecodeLog(&logs[i])
-		if err != nil || e.Kind != ledger.KindDeposit || !slices.Contains(b.Contracts(), logs[i].Address.String()) {
+		if err != nil || e.Kind != ledger.KindDeposit || logs[i].Address.String() != b.Contract {
 			continue
 		}
 		amount := api.DepositAmount{Event: e.ID, Account: e.Account.String(), Amount: e.Amount.String()}
@@ -65,12 +66,12 @@ func (c *Client) setDepositState(ctx context.Context, p *provider, b *api.Bridge
 		return err
 	}
 	if d.Amounts[len(d.Amounts)-1].Event <= b.Events && b.At <= head {
-		history, err := c.history(ctx, p, b.Events, b.At)
-		if err != nil && !errors.Is(err, ErrNoEvent) {
+		history, err := c.history(ctx, p, b.Events, head)
+		if err != nil {
 			return err
 		}
 		d.State = api.DepositCredited
-		if history != b.History {
+		if history.Hash != b.History {
 			d.State = api.DepositDisputed
 		}
 		return nil
@@ -88,32 +89,28 @@ func (c *Client) setDepositState(ctx context.Context, p *provider, b *api.Bridge
 type Ending struct {
 	// Tx is the hash of its transaction, with 0x.
 	Tx string
-	// Paid is false if the receiver has refused the payment, or a group has stopped it.
-	Paid bool
+	ledger.Event
 }
 
 // Ending returns the end of a withdrawal in the blocks from..to, final or not. Later blocks than the newest one are
-// ignored. It returns [ErrNoEvent] if there is none.
-func (c *Client) Ending(ctx context.Context, id, from, to uint64) (end Ending, err error) {
-	err = c.try(ctx, func(p *provider) error {
-		head, err := p.head(ctx, latest)
-		if err != nil {
-			return err
+// ignored. It returns [ErrNoLog] if there is none.
+func (c *Client) Ending(ctx context.Context, id, from, to uint64) (Ending, error) {
+	head, err := c.newest(ctx, finality{tag: latest})
+	if err != nil {
+		return Ending{}, err
+	}
+	return agree(ctx, c, func(p *provider) (Ending, error) {
+		logs, err := p.logs(ctx, c.config.Contract, contract.EndTopics(id), from, min(to, head), 1)
+		if len(logs) == 0 {
+			return Ending{}, cmp.Or(err, fmt.Errorf("%w that ends withdrawal %d", ErrNoLog, id))
 		}
-		for next, last := from, min(to, head); next <= last; {
-			var logs []ethwire.Log
-			if logs, next, err = p.logs(ctx, c.config.Contract, next, last); err != nil {
-				return err
-			}
-			for i := range logs {
-				if e, _, err := contract.DecodeLog(&logs[i]); err == nil && e.Kind == ledger.KindDone &&
-					e.Withdrawal == id {
-					end = Ending{Tx: logs[i].TransactionHash.String(), Paid: e.Paid}
-					return nil
-				}
-			}
-		}
-		return fmt.Errorf("%w that ends withdrawal %d", ErrNoEvent, id)
+		e, _, err := contract.DecodeLog(&logs[0])
+		return Ending{logs[0].TransactionHash.String(), e}, err
 	})
-	return end, err
+}
+
+// Pays reports whether the event is the payment of an open withdrawal of this bridge.
+func (e *Ending) Pays(b *api.Bridge, w *api.Withdrawal) bool {
+	sameAsset := func(a api.BridgeAsset) bool { return a.Asset == w.Asset && a.Token == e.Token.String() }
+	return e.Paid && e.To.String() == w.To && e.Amount.String() == w.Amount && slices.ContainsFunc(b.Assets, sameAsset)
 }

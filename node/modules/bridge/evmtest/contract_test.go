@@ -28,8 +28,7 @@ var attacks = []struct {
 	{"limits", limits},
 	{"pauses", pauses},
 	{"delayed keys", delayedKeys},
-	{"move", attackMove},
-	{"delayed move", attackDelayedMove},
+	{"closed", closedToDeposits},
 	{"waiting", waitingOrders},
 }
 

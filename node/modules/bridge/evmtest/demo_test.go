@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,10 +13,25 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// build compiles a program, whose path begins at the root of the repository, and returns the file.
+// programs is the directory of the programs that the tests have built.
+var programs string
+
+func TestMain(m *testing.M) {
+	var err error
+	if programs, err = os.MkdirTemp("", "evmtest"); err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(programs)
+	m.Run()
+}
+
+// build compiles a program once, and returns the file. Its path begins at the root of the repository.
 func build(t *testing.T, path string) string {
 	t.Helper()
-	file := filepath.Join(t.TempDir(), "baton")
+	file := filepath.Join(programs, strings.TrimSuffix(filepath.Base(path), ".go"))
+	if _, err := os.Stat(file); err == nil {
+		return file
+	}
 	cmd := exec.CommandContext(t.Context(), "go", "build", "-o", file, path)
 	cmd.Dir = "../../../.."
 	if out, err := cmd.CombinedOutput(); err != nil {

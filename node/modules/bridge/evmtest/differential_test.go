@@ -193,6 +193,7 @@ func TestDevchain(t *testing.T) {
 		case 7:
 			next := sets
 			next.PayGas += uint32(r.IntN(1000))
+			next.Closed = next.PayGas%5 == 0
 			if pick(5) {
 				next.ApproverQuorum = r.IntN(5)
 			}
@@ -248,7 +249,9 @@ func TestDevchain(t *testing.T) {
 			see("eth_getBalance", owner)
 			call(devchain.Token, contract.BalanceOf(owner))
 		}
-		for _, name := range []string{"events", "history", "sets", "version", "guardState"} {
+		call(d.Contract, contract.HistoryUpTo(50))
+		call(d.Contract, contract.HistoryUpTo(steps))
+		for _, name := range []string{"sets", "version", "guardState"} {
 			call(d.Contract, contract.View(name))
 		}
 		for word := range uint64(3) {

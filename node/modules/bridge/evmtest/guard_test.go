@@ -2,6 +2,7 @@ package evmtest
 
 import (
 	"slices"
+	"testing"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -205,4 +206,36 @@ func waitingOrders(l *lab) {
 	l.holds("a third one", l.good(3, ether, fresh, 400))
 	l.accepts("take back", contract.Configure(l.rotation(2, present, processor, approvers[0], approvers[1])))
 	expect("taken back", []uint64{3}, 0)
+	l.holds("another amount for its number", l.good(3, ether, fresh, 500))
+	l.pay(3, ether, l.domain.Contract, 0)
+	expect("void", nil, 0)
+}
+
+// B23
+func closedToDeposits(l *lab) {
+	next := l.limited()
+	next.Closed = true
+	order := contract.Configure(l.rotation(2, next, processor, listeners[0], listeners[1]))
+	l.holds("the end of deposits", order)
+	l.skip(delay)
+	l.accepts("the same after the delay", order)
+	l.refuses("a deposit", "Closed", 5, contract.Deposit(account, ether, chain.NewAmount(5)))
+	if !l.pay(1, ether, fresh, 5) {
+		l.Error("a closed contract does not pay")
+	}
+}
+
+// A further bridge may have corrected code. Only a voter that has this code accepts its contract.
+func TestBridgeWithOtherCode(t *testing.T) {
+	needNPM(t)
+	l := newLab(t, Current, nil)
+	code, err := contract.ParseArtifact(compileVariants(t, [2]string{"+ 1 days", "+ 2 days"})[0])
+	l.check(err)
+	c := l.client(gas)
+	var d evm.Deployment
+	l.mining(50*time.Millisecond, func() { d, err = c.DeployFrom(t.Context(), contract.Origin{Code: code}, l.sets()) })
+	l.check(err)
+	if _, err := c.CheckDeployment(t.Context(), d.Contract, d.Tx, contract.Origin{}, l.sets()); err == nil {
+		t.Error("a voter without the code accepts it")
+	}
 }

@@ -21,6 +21,8 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/catchup"
 	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/node/settings"
 )
@@ -35,17 +37,22 @@ type raid struct {
 	approvers           []*launch.Node
 	listener, submitter *launch.Node
 	api                 *client.Client // of the processors
+	all                 []*launch.Node
 }
 
 // thefts are the amounts of the thief's withdrawals, which follow one of the user. The first reaches the limit, and the
 // second is the rest of the contract.
 var thefts = []uint64{90, 900}
 
-func newRaid(t *testing.T) *raid {
+// newRaid deploys the bridge, with flags that replace the usual ones. No node runs yet.
+func newRaid(t *testing.T, external *Node, processors int, flags ...string) *raid {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	dir := t.TempDir()
 	r := &raid{
-		lab: &lab{TB: t, node: startNode(t, Current)}, genesis: filepath.Join(dir, "genesis.json"),
+		lab: &lab{TB: t, node: external}, genesis: filepath.Join(dir, "genesis.json"),
 		honest: build(t, "./cmd/baton"), hacked: build(t, "node/modules/bridge/evmtest/testdata/hacked.go"),
 	}
 	cluster := launch.NewCluster()
@@ -53,7 +60,7 @@ func newRaid(t *testing.T) *raid {
 	port, err := launch.FindPorts(t.Context(), 8)
 	r.check(err)
 	r.check(cluster.Init(config.Program{Name: "baton"}, []string{r.honest}, config.InitOptions{
-		Out: dir, ChainID: batonChain, Nodes: 3, BasePort: port,
+		Out: dir, ChainID: batonChain, Nodes: processors, BasePort: port,
 		Listeners: config.KofN{K: 1, N: 1}, Approvers: config.KofN{K: 2, N: 3}, Submitters: 1,
 	}))
 	r.processors = slices.Clone(cluster.Nodes)
@@ -61,13 +68,17 @@ func newRaid(t *testing.T) *raid {
 	r.check(err)
 	payer := writeKey(t, gas)
 	r.mining(100*time.Millisecond, func() {
-		r.run("bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", r.node.URL, "--key", payer,
+		r.run(append([]string{
+			"bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", r.node.URL, "--key", payer,
 			"--asset", "ETH=native", "--min-withdraw", "ETH=1", "--limit", "ETH=100", "--delay", "24h",
-			"--finality", "latest", "--poll", "100ms")
+			"--finality", "latest", "--poll", "100ms", "--fee", "ETH=none",
+		}, flags...)...)
 	})
 	g, err := config.Program{Modules: []chain.Module{ledger.Module{}}}.LoadGenesis(r.genesis)
 	r.check(err)
-	r.domain.Contract = ledger.Bridges(g)[0].Contract
+	r.domain = contract.Domain{
+		ChainID: devchain.ChainID, Contract: ledger.Bridges(g)[0].Contract, ChainHash: contract.ChainHash(batonChain),
+	}
 	role := func(id string) *launch.Node {
 		file := filepath.Join(dir, id, "config.json")
 		cfg, err := config.Program{Name: "baton"}.Load(file)
@@ -80,7 +91,7 @@ func newRaid(t *testing.T) *raid {
 	var key struct{ Address ethsig.Address }
 	r.check(json.Unmarshal(r.run("key", "show", "--json", "--key", r.submitter.Dir+"/keys/submitter.json"), &key))
 	r.send(gas, &key.Address, 1e18, 21_000, nil)
-	r.start(r.honest, cluster.Nodes...)
+	r.all = cluster.Nodes
 	return r
 }
 
@@ -121,7 +132,7 @@ func (r *raid) until(what string, ok func() bool) {
 	defer cancel()
 	for !ok() {
 		if err := launch.Sleep(ctx, 50*time.Millisecond); err != nil {
-			for _, n := range slices.Concat(r.processors, r.approvers, []*launch.Node{r.listener, r.submitter}) {
+			for _, n := range r.all {
 				r.Logf("%s: %s", n.ID, launch.Tail(n.Log, 4))
 			}
 			r.Fatalf("wait until %s: %v", what, err)
@@ -146,18 +157,9 @@ func (r *raid) withdraw(key *ethsig.PrivateKey, to ethsig.Address, amount uint64
 
 // useHonestly deposits 1000 wei and withdraws 10. It returns a pin of the approvers.
 func (r *raid) useHonestly() bridge.Pin {
-	own := chain.EVMAccount(user.Address())
-	_, err := r.client(user).Deposit(r.Context(), own, ether, chain.NewAmount(1000))
-	r.check(err)
-	r.until("the deposit is credited", func() bool {
-		account, _ := r.processors[0].Get(r.Context(), "/v1/accounts/"+own.String()) // it may not listen yet
-		return strings.Contains(string(account), `"ETH":"1000"`)
-	})
+	r.credit(user, 1000)
 	r.withdraw(user, user.Address(), 10)
-	r.until("the user is paid", func() bool {
-		w, err := r.api.Withdrawal(r.Context(), "eth", 1)
-		return err == nil && w.State == api.WithdrawalPaid
-	})
+	r.await(1, api.WithdrawalPaid)
 	var urls []string
 	for _, n := range r.approvers {
 		r.until(n.ID+" has blocks", func() bool { return r.status(n).Height > 0 })
@@ -235,10 +237,8 @@ func (r *raid) wantNoTheft() {
 // program, and refuse in whatever way they are restored (B6, B13). The mutation test is the last step, on the same
 // chain: with a pin from the processors (against B26) the thief gets as much as the limit allows (B14).
 func TestHackedProcessors(t *testing.T) {
-	if testing.Short() {
-		t.Skip("too long for -short")
-	}
-	r := newRaid(t)
+	r := newRaid(t, startNode(t, Current), 3)
+	r.start(r.honest, r.all...)
 	running, second, third := r.approvers[0], r.approvers[1], r.approvers[2]
 	r.mining(200*time.Millisecond, func() {
 		old := r.useHonestly()

@@ -11,6 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/eth/ethconfig"
 	"github.com/ethereum/go-ethereum/rpc"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -48,7 +49,12 @@ type lab struct {
 
 func startNode(tb testing.TB, rules Rules, tokens ...ethsig.Address) *Node {
 	tb.Helper()
-	n, err := Start(rules, tokens...)
+	return startNodeWith(tb, rules, ethconfig.Defaults.Miner.GasCeil, tokens)
+}
+
+func startNodeWith(tb testing.TB, rules Rules, blockGas uint64, tokens []ethsig.Address) *Node {
+	tb.Helper()
+	n, err := start(rules, blockGas, tokens)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -89,7 +95,7 @@ func (l *lab) deploy(chainID string, s *ledger.Sets) ethsig.Address {
 	l.Helper()
 	data := contract.Deploy(chainID, s)
 	if l.code != nil {
-		data = append(slices.Clone(l.code), data[len(data)-4*32-len(s.ABI()):]...)
+		data = append(slices.Clone(l.code), data[len(data)-3*32-len(s.ABI()):]...)
 	}
 	r := l.send(gas, nil, 0, 10_000_000, data)
 	if r.Status != 1 {
@@ -267,7 +273,8 @@ func (l *lab) pay(id uint64, token, to ethsig.Address, amount uint64) bool {
 	l.Helper()
 	r := l.send(gas, &l.domain.Contract, 0, 2_000_000, l.good(id, token, to, amount))
 	e := l.event(r)
-	if e == nil || e.Kind != ledger.KindDone || e.Withdrawal != id {
+	if e == nil || e.Kind != ledger.KindDone || e.Withdrawal != id || e.Token != token || e.To != to ||
+		e.Amount != chain.NewAmount(amount) {
 		l.Fatalf("payment %d made the event %+v", id, e)
 	}
 	return e.Paid

@@ -37,7 +37,7 @@ var mutants = []struct {
 	},
 	{"the receiver gets all gas", "ok := call(gasFor, to,", "ok := call(gas(), to,", "receivers"},
 	{"payments may get too little gas", "4 + 60_000) revert TooLittleGas();", "4) {}", "gas"},
-	{"calls may be nested", "if (busy) revert Busy();\n        if (closed)", "if (closed)", "reentrancy"},
+	{"calls may be nested", "if (busy) revert Busy();", "", "reentrancy"},
 	{"a token's fee is credited", "amount = IERC20(token).balanceOf(address(this)) - held;", "held;", "tokens"},
 	{
 		"every payment of a token counts as made", "ok = IERC20(token).balanceOf(address(this)) < held;",
@@ -63,10 +63,8 @@ var mutants = []struct {
 	{"votes count in later rounds", "stops++ : pauses++", "stops++ : pauses", "pauses"},
 	{"new keys do not wait", "if (block.timestamp < due) revert TooEarly();", "", "delayed keys"},
 	{"keys cannot be taken back", "hash == sets || ", "", "delayed keys"},
-	{"a contract works after its move", "if (closed) revert Closed();", "", "move"},
-	{"both contracts pay a withdrawal", "if (_endedBefore(id)) revert AlreadyDone();", "", "move"},
-	{"anybody opens a successor", "if (msg.sender != predecessor) revert Closed();", "", "delayed move"},
-	{"a move does not wait", "if (!_hasWaited(digest, hash, to)) return;", "", "delayed move"},
+	{"a closed contract takes deposits", "if (closed) revert Closed();", "", "closed"},
+	{"a number is held twice", "if (heldIn[id] != stops + 1) holds++;", "holds++;", "waiting"},
 	{"a later signed call hides an earlier one", "if (heldUntil == 0 && keysAt == 0) ", "", "waiting"},
 }
 
@@ -114,7 +112,6 @@ func compileVariants(t *testing.T, edits ...[2]string) (artifacts [][]byte) {
 		file := filepath.Join(dir, fmt.Sprintf("Bridge%d.sol", i))
 		text := strings.Replace(string(source), edit[0], edit[1], 1)
 		text = strings.Replace(text, "contract Bridge {", fmt.Sprintf("contract Bridge%d {", i), 1)
-		text = strings.ReplaceAll(text, "Bridge(", fmt.Sprintf("Bridge%d(", i))
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

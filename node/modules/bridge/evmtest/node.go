@@ -19,6 +19,7 @@ import (
 	"net/url"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -72,7 +73,11 @@ type Node struct {
 }
 
 // Start starts a node on a free port. It has copies of the token at these addresses, too.
-func Start(rules Rules, tokens ...ethsig.Address) (n *Node, err error) {
+func Start(rules Rules, tokens ...ethsig.Address) (*Node, error) {
+	return start(rules, ethconfig.Defaults.Miner.GasCeil, tokens)
+}
+
+func start(rules Rules, blockGas uint64, tokens []ethsig.Address) (n *Node, err error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -109,6 +114,9 @@ func Start(rules Rules, tokens ...ethsig.Address) (n *Node, err error) {
 			c.AmsterdamTime, c.BogotaTime = nil, nil
 			config.Genesis.Config = &c
 		}
+		config.Genesis.GasLimit = blockGas
+		config.Miner.GasCeil = blockGas
+		config.Miner.Recommit = time.Minute // the time to fill a block
 		nodeConfig.HTTPHost, nodeConfig.HTTPPort, nodeConfig.HTTPModules = "127.0.0.1", port, []string{"eth"}
 	})
 	target, err := url.Parse(n.URL)

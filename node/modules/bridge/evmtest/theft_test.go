@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
@@ -134,8 +135,6 @@ func (n *approverNode) Ready() error                     { return nil }
 func (n *approverNode) State() *chain.State              { return n.st.State }
 func (n *approverNode) CheckExecuted(block.Height) error { return n.unexecuted }
 
-func (n *approverNode) ConsistentState(context.Context) (*chain.State, error) { return n.st.State, nil }
-
 func (n *approverNode) WaitHeight(ctx context.Context, _ block.Height) (*chain.State, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
@@ -164,8 +163,8 @@ type lyingProvider struct {
 	history [32]byte
 }
 
-func (p lyingProvider) History(context.Context, uint64, uint64) ([32]byte, error) {
-	return p.history, nil
+func (p lyingProvider) History(_ context.Context, id, _ uint64) (evm.History, error) {
+	return evm.History{Events: id, Hash: p.history}, nil
 }
 
 // approve runs a real approver on the hacked chain's state. The chain gets its signatures, if there are any.

@@ -82,7 +82,7 @@ func TestVectors(t *testing.T) {
 		if e == nil {
 			t.Fatalf("event %d: the contract refused the call", i+1)
 		}
-		if got, err := l.client(nil).History(t.Context(), e.ID, e.At); err != nil || got != v.History[i] {
+		if got, err := l.client(nil).History(t.Context(), e.ID, e.At); err != nil || got.Hash != v.History[i] {
 			t.Errorf("event %d: the contract has the history %x, %v, want %s", i+1, got, err, v.History[i])
 		}
 	}

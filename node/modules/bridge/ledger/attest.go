@@ -137,38 +137,22 @@ func (ex *execution) elected(v *eventVariant, listeners *chain.SignerSet) bool {
 
 // executeBridgeEvent applies an event. Only an error of the store stops it: whatever the event contains, the events
 // behind it must not wait.
-func (ex *execution) executeBridgeEvent(b *Config, p *bridgeProgress, e *Event) error {
+func (ex *execution) executeBridgeEvent(b *Config, p *bridgeProgress, r *Record) error {
+	e := &r.Event
 	switch e.Kind {
 	case KindDeposit:
 		fields := BridgeEventFields{Bridge: b.Name, ID: e.ID, Account: e.Account, Amount: e.Amount}
 		if asset := b.token(e.Token); asset != nil {
 			fields.Asset = asset.Asset
 		}
-		return ex.credit(b, EventDeposit, fields, e.Token)
+		if err := ex.credit(b, r, EventDeposit, fields, e.Token); err != nil {
+			return err
+		}
+		return ex.coverByDeposit(b, r.Credit(b))
 	case KindDone:
-		w, err := b.withdrawal(ex.Get, e.Withdrawal)
-		if err != nil {
-			return ex.Fail(err)
-		}
-		if w == nil {
-			return nil
-		}
-		if err := ex.Set(bridgeItemKey(b.Name, bridgeWithdrawals, w.ID), nil); err != nil {
-			return err
-		}
-		if err := ex.forwardFee(b, w, e.Payer); err != nil {
-			return err
-		}
-		if err := ex.recordEnd(b, e); err != nil {
-			return err
-		}
-		if e.Paid {
-			ex.Emit(EventPaid, w.eventFields(b))
-			return nil
-		}
-		return ex.credit(b, EventReturned, w.eventFields(b), w.Token)
+		return ex.endWithdrawal(b, r)
 	case KindConfigured:
-		// Only an invented event has a lower version. It must not undo a move, which rewrites all open withdrawals.
+		// Only an invented event has a lower version.
 		p.version = max(p.version, e.Version)
 		p.sets = e.Sets
 		if err := ex.confirmResolution(b, p); err != nil {
@@ -179,6 +163,30 @@ func (ex *execution) executeBridgeEvent(b *Config, p *bridgeProgress, e *Event) 
 	panic("ledger: unknown event of a bridge: " + e.Kind)
 }
 
+// endWithdrawal applies an event of [KindDone]. The contract uses a number once, so an open withdrawal with this number
+// ends even if the contract has executed another signed call (PROTOCOL B4, B24).
+func (ex *execution) endWithdrawal(b *Config, r *Record) error {
+	e := &r.Event
+	w := r.Withdrawal(b)
+	if b.ordered(w, e) {
+		r.feeForwarded = ex.forwardFee(b, w, e.Payer)
+	} else if err := ex.bookUnordered(b, e); err != nil {
+		return err
+	}
+	if w == nil {
+		return ex.markUsed(b, e)
+	}
+	paid := e.Paid && w.Orders(e)
+	if err := errors.Join(ex.Err(), ex.Set(WithdrawalKey(b.Name, w.ID), nil), ex.recordEnd(b, e, paid)); err != nil {
+		return err
+	}
+	if paid {
+		ex.Emit(EventPaid, w.eventFields(b))
+		return nil
+	}
+	return ex.credit(b, r, EventReturned, w.eventFields(b), w.Token)
+}
+
 // maxCreditBits bounds a deposit, so that the sum of all deposits fits an [chain.Amount]. Otherwise lying listeners
 // could invent more than a resolution can count. A withdrawal can be larger, and returns in full.
 const maxCreditBits = 192
@@ -186,9 +194,7 @@ const maxCreditBits = 192
 // credit creates an amount in the account of an event, or else in the fee account: anybody can fill an account with
 // other assets, or deposit to a key that is no account. An amount that neither can receive stays in the contract as a
 // surplus.
-func (ex *execution) credit(b *Config, typ string, fields BridgeEventFields,
-	token ethsig.Address,
-) error {
+func (ex *execution) credit(b *Config, r *Record, typ string, fields BridgeEventFields, token ethsig.Address) error {
 	for _, to := range []chain.PublicKey{fields.Account, b.FeeAccount} {
 		if typ == EventDeposit && fields.Amount.Big().BitLen() > maxCreditBits {
 			break
@@ -200,8 +206,8 @@ func (ex *execution) credit(b *Config, typ string, fields BridgeEventFields,
 		if err == nil {
 			fields.Account = to
 			ex.Emit(typ, fields)
-			ex.credited = to
-			return ex.repay(b, claim{to, fields.Asset, fields.Amount})
+			r.Credited = to
+			return nil
 		}
 	}
 	fields.Token = &token

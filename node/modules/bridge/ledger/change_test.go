@@ -54,17 +54,3 @@ func TestAddedAssetIsBacked(t *testing.T) {
 		t.Errorf("%d events are executed before the chain has the token", n)
 	}
 }
-
-// The parameters keep each move, and must fit into one entry of the state.
-func TestMovesAreBounded(t *testing.T) {
-	g := bridgeGenesis()
-	m := RotateMessage{Version: 2, Processor: g.Processor.Bridge, Listeners: g.Listeners, Approvers: g.Approvers}
-	for n := range maxBridgeMoves + 1 {
-		m.Change = &Change{Bridge: "eth", Contract: ethsig.Address{1, byte(n)}}
-		if err := m.CheckChange(Bridges(g)); (err == nil) != (n < maxBridgeMoves) {
-			t.Fatalf("after %d moves: %v", n, err)
-		}
-		SetBridges(g, m.Bridges(Bridges(g))...)
-		m.Version++
-	}
-}

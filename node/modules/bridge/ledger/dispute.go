@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/big"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -27,6 +28,7 @@ const (
 	EventContinued = "bridge.continued" // they move again
 	EventReopened  = "bridge.reopened"  // the end of a withdrawal is undone; with [BridgeEventFields]
 	EventResolved  = "bridge.resolved"  // two of three groups have decided about a divergence
+	EventUnordered = "bridge.unordered" // the contract has executed a signed call that the chain did not order
 )
 
 // bridgeNameFields has the fields of [EventStopped] and [EventContinued].
@@ -46,11 +48,15 @@ type Divergence struct {
 	// Resolutions counts the executed [ResolveMessage]s, and Votes are those for the next one.
 	Resolutions uint64        `json:"resolutions,omitempty"`
 	Votes       []ResolveVote `json:"votes,omitempty"`
-	// Missing is the loss that no account has covered yet, by asset. Deposits to LossAccount cover it.
-	Missing     map[string]chain.Amount `json:"missing,omitempty"`
-	LossAccount chain.PublicKey         `json:"loss_account,omitzero"`
+	// Unordered has the events of payments that the chain did not order, and that no resolution has examined: the
+	// newest 256 (PROTOCOL B24).
+	Unordered []uint64 `json:"unordered,omitempty"`
+	// Missing is the loss that nothing has covered yet, by asset. Deposits to LossAccount cover it. It is negative if a
+	// fork has removed a payment whose loss was covered.
+	Missing     map[string]*big.Int `json:"missing,omitempty"`
+	LossAccount chain.PublicKey     `json:"loss_account,omitzero"`
 	// Unconfirmed is the [Sets.Hash] of the keys that have decided the newest resolution, until an event shows
-	// that the contract has them as UnconfirmedVersion or a later one (PROTOCOL B29).
+	// that the contract has them as UnconfirmedVersion or a later one (PROTOCOL B28).
 	Unconfirmed        block.Hash `json:"unconfirmed,omitzero"`
 	UnconfirmedVersion uint64     `json:"unconfirmed_version,omitempty"`
 }
@@ -61,9 +67,17 @@ type ResolveVote struct {
 	For   block.Hash     `json:"for"`
 }
 
-// Stopped reports whether the chain refuses withdrawals and transfers of the bridge's assets (PROTOCOL B20, B22, B29).
-func (t *Divergence) Stopped() bool {
-	return t.Diverged || len(t.Missing) > 0 || t.Unconfirmed != block.Hash{}
+// Stopped reports whether the chain refuses withdrawals and transfers of the bridge's assets (PROTOCOL B20).
+func (t *Divergence) Stopped() bool { return t.Diverged || t.unresolved() }
+
+// unresolved reports whether the bridge is stopped even without a dispute (PROTOCOL B22, B24, B28).
+func (t *Divergence) unresolved() bool {
+	for _, missing := range t.Missing {
+		if missing.Sign() > 0 {
+			return true
+		}
+	}
+	return len(t.Unordered) > 0 || t.Unconfirmed != block.Hash{}
 }
 
 func readDivergence(get func(key []byte) ([]byte, bool, error), bridge string) (t Divergence, err error) {

@@ -8,7 +8,7 @@
 //	guard, dispute, resolve          the groups pause the bridge, and end a divergence from the contract
 //
 // [Open] reads the bridges of a state, and [Bridges] those of a genesis file. FORMAT.md has the messages and the bytes
-// of the state, and ../PROTOCOL.md the rules B1 to B29.
+// of the state, and ../PROTOCOL.md the rules B1 to B28.
 //
 // [Withdraw] and the events are for applications. All else may change with every release.
 package ledger

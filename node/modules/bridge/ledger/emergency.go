@@ -288,9 +288,6 @@ func (m *EmergencyMessage) Execute(h chain.Host) error {
 	if slices.ContainsFunc(votes, func(v emergencyVote) bool { return v.voter == own.voter }) {
 		return errNothingNew
 	}
-	if b, err = ex.current(b); err != nil {
-		return err
-	}
 	ex.Charge(signatureAccesses)
 	by, ok := ethsig.Recover(b.EmergencyDigest(now.chainID, m.Action, m.Round), m.Signature)
 	if !ok || chain.EVMAccount(by) != own.voter {

@@ -145,7 +145,7 @@ func (b *guarded) fees() {
 	bound.MinReceived = chain.NewAmount(43)
 	b.expect("the new fee", b.try(b.user, bound), "")
 	payer := ethsig.Address{9}
-	events := []Event{done(3, 1, true), done(4, 3, false)}
+	events := []Event{b.end(3, 1, true), b.end(4, 3, false)}
 	events[0].Payer = payer
 	events[1].Payer = payer
 	b.attest(events...)

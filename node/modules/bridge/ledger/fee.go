@@ -99,11 +99,8 @@ func (m *SetFeeMessage) Execute(h chain.Host) error {
 
 // forwardFee moves the fee of an ended withdrawal to the account of the address that has paid the gas (PROTOCOL B19).
 // Nothing moves if the fee account has spent the fee, or if the payer cannot receive it: no event may stop those behind
-// it.
-func (ex *execution) forwardFee(b *Config, w *Withdrawal, payer ethsig.Address) error {
-	if !w.Fee.IsZero() && !payer.IsZero() {
-		// This has no effect if it fails.
-		ex.feeForwarded = ex.Transfer(chain.EventFee, b.FeeAccount, chain.EVMAccount(payer), w.Asset, w.Fee) == nil
-	}
-	return ex.Err()
+// it. forwardFee reports whether the fee has moved.
+func (ex *execution) forwardFee(b *Config, w *Withdrawal, payer ethsig.Address) bool {
+	return !w.Fee.IsZero() && !payer.IsZero() &&
+		ex.Transfer(chain.EventFee, b.FeeAccount, chain.EVMAccount(payer), w.Asset, w.Fee) == nil
 }

@@ -39,7 +39,7 @@ func FuzzBridgeEntries(f *testing.F) {
 		again("progress", ok, p.encode)
 		v, ok := decodeVariants(1, data)
 		again("votes", ok, func() []byte { return encodeVariants(v) })
-		w, ok := Bridges(g)[0].decodeWithdrawal(1, data)
+		w, ok := Bridges(g)[0].DecodeWithdrawal(1, data)
 		again("withdrawal", ok, func() []byte { return w.encode() })
 		r, ok := decodeRotation(data)
 		again("rotation", ok, r.encode)

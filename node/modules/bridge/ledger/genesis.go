@@ -15,8 +15,6 @@ import (
 const (
 	maxBridges      = 16
 	maxBridgeAssets = 32
-	// maxBridgeMoves bounds the moves of a bridge. The largest section then fills half of an entry of the state.
-	maxBridgeMoves = 128
 	// maxBridgeKeys bounds the listeners and approvers together. The contract stores them and the tokens in one
 	// transaction, whose gas is limited (EIP-7825). TestLargestSets in node/modules/bridge/evmtest measures it.
 	maxBridgeKeys = 100
@@ -73,7 +71,6 @@ func (m Module) Clone() chain.Module {
 	c := slices.Clone(m)
 	for i := range c {
 		c[i].Assets = slices.Clone(m[i].Assets)
-		c[i].Moves = slices.Clone(m[i].Moves)
 	}
 	return c
 }
@@ -98,11 +95,6 @@ func (m Module) Validate(g *chain.Genesis, report func(format string, args ...an
 	if len(m) == 0 {
 		report("bridges: none; leave the module out")
 		return
-	}
-	for i := range m {
-		if len(m[i].Moves) > 0 {
-			report("bridges[%d]: moves are set by the chain", i)
-		}
 	}
 	validateBridges(g, m, report)
 }
@@ -257,7 +249,7 @@ func (b *Config) sets(processor chain.PublicKey, listeners, approvers *chain.Sig
 	}
 	s := Sets{
 		ListenerQuorum: listeners.Quorum, ApproverQuorum: approvers.Quorum, PayGas: b.PayGas, Delay: b.Delay,
-		Listeners: addresses(listeners), Approvers: addresses(approvers),
+		Closed: b.Closed, Listeners: addresses(listeners), Approvers: addresses(approvers),
 	}
 	s.Processor, _ = processor.EVMAddress()
 	for _, a := range b.Assets {

@@ -73,10 +73,10 @@ func (r *transcript) payments() {
 		signature := by.key.Sign(r.s.WithdrawalDigest(r.bridge(), r.withdrawal(1)))
 		r.send(ApproveMessage{"eth", []ApprovedWithdrawal{{1, signature}}}, by)
 	}
-	paid := done(3, 1, true)
+	paid := r.end(3, 1, true)
 	paid.Payer = ethsig.Address{9}
 	r.send(AttestMessage{"eth", []Event{done(3, 1, false)}}, r.listeners[2])
-	r.events(paid, done(4, 2, false), deposit(5, r.user.pub, ethsig.Address{0x60}, 7))
+	r.events(paid, r.end(4, 2, false), deposit(5, r.user.pub, ethsig.Address{0x60}, 7))
 	r.send(SetFeeMessage{"eth", "ETH", chain.NewAmount(20), chain.NewAmount(4)}, r.twoGroups()...)
 }
 
@@ -89,17 +89,20 @@ func (r *transcript) emergency() {
 	}
 }
 
-// divergence undoes a deposit that its account has spent, and the ends of two withdrawals.
+// divergence undoes a deposit that its account has spent, an unordered payment, and the ends of two withdrawals.
 func (r *transcript) divergence() {
 	thief := newEVMWallet(2)
 	r.events(deposit(6, thief.pub, ethsig.Address{}, 500))
 	r.send(withdrawal("eth", ethsig.Address{7}, "ETH", 200), thief)
 	pay := map[string]any{"type": "transfer", "to": r.user.pub, "asset": "ETH", "amount": "100"}
 	r.send(pay, thief)
+	r.events(Event{ID: 7, Kind: KindDone, Withdrawal: 9, Paid: true, Amount: chain.NewAmount(8)})
 	r.send(DisputeMessage{"eth", 0, true}, r.approvers[:2]...)
 	r.send(pay, thief)
-	r.send(ResolveMessage{Bridge: "eth", History: r.bridge().History, Keep: 2, LossAccount: feeAccount},
-		r.twoGroups()...)
+	r.send(ResolveMessage{
+		Bridge: "eth", Events: 7, History: r.bridge().History, Keep: 2, LossAccount: feeAccount,
+		Void: []uint64{r.bridge().NextWithdrawal - 1}, Take: []Holding{{thief.pub, "ETH", chain.NewAmount(200)}},
+	}, r.twoGroups()...)
 	r.send(DisputeMessage{"eth", 1, false}, r.approvers[:2]...)
 	sets := r.s.Sets(r.bridge())
 	r.events(deposit(3, thief.pub, ethsig.Address{}, 1000), deposit(4, feeAccount, ethsig.Address{}, 1000),
@@ -108,7 +111,7 @@ func (r *transcript) divergence() {
 
 func (r *transcript) changes() {
 	gold := Asset{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)}
-	r.change(2, Change{Bridge: "eth", Assets: []Asset{gold}, Contract: ethsig.Address{0xc0, 2}})
+	r.change(2, Change{Bridge: "eth", Assets: []Asset{gold}, Deposits: DepositsClosed})
 	r.send(map[string]any{"type": "mint", "asset": "GOLD", "n": 5}, r.user)
 	r.events(Event{ID: 6, Kind: KindConfigured, Version: 2}, deposit(7, r.user.pub, gold.Token, 5))
 	r.send(ActivateKeysMessage{}, r.user)

@@ -210,6 +210,16 @@ func done(id, withdrawal uint64, paid bool) Event {
 	return Event{ID: id, At: 100 + id, Kind: KindDone, Withdrawal: withdrawal, Paid: paid}
 }
 
+// end returns the event of the signed call for an open withdrawal.
+func (t *bridgeTest) end(id, withdrawal uint64, paid bool) Event {
+	e := done(id, withdrawal, paid)
+	w := t.withdrawal(withdrawal)
+	e.Token = w.Token
+	e.To = w.To
+	e.Amount = w.Amount
+	return e
+}
+
 // eventTypes returns the types of the events of the newest block.
 func (t *bridgeTest) eventTypes() string {
 	text := ""

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -16,6 +17,8 @@ const bridgeJournal = "/j/"
 // any depth can be undone, also on a chain that deletes old blocks (PROTOCOL B21).
 type Record struct {
 	Event Event `json:"event"`
+	// Height is the block that has executed the event.
+	Height block.Height `json:"height"`
 	// Listeners have voted for the event.
 	Listeners []ethsig.Address `json:"listeners"`
 	// Credited is the account that has received an amount, zero if none has.
@@ -29,12 +32,18 @@ type Record struct {
 // History returns the hash of all events up to this one.
 func (r *Record) History() [32]byte { return r.Event.Extend(r.before.history) }
 
-// Version returns the version of the contract's sets after the event.
-func (r *Record) Version() uint64 {
-	if r.Event.Kind == KindConfigured {
-		return max(r.before.version, r.Event.Version)
+// Credit returns what the event has created in an account. Its amount is zero if there is nothing. b needs only its
+// assets.
+func (r *Record) Credit(b *Config) Holding {
+	if r.Credited != (chain.PublicKey{}) {
+		if w := r.Withdrawal(b); w != nil {
+			return Holding{r.Credited, w.Asset, w.Amount}
+		}
+		if a := b.token(r.Event.Token); a != nil {
+			return Holding{r.Credited, a.Asset, r.Event.Amount}
+		}
 	}
-	return r.before.version
+	return Holding{}
 }
 
 // Withdrawal returns the withdrawal that the event has closed, nil if there is none. b needs only its assets.
@@ -42,7 +51,7 @@ func (r *Record) Withdrawal(b *Config) *Withdrawal {
 	if r.Event.Kind != KindDone {
 		return nil
 	}
-	if w, ok := b.decodeWithdrawal(r.Event.Withdrawal, r.removed); ok {
+	if w, ok := b.DecodeWithdrawal(r.Event.Withdrawal, r.removed); ok {
 		return w
 	}
 	return nil
@@ -61,6 +70,7 @@ func (e *Event) removedKey(bridge string) []byte {
 
 func (r *Record) encode() []byte {
 	buf := append([]byte{bridgeLayout, boolByte(r.feeForwarded)}, r.Credited[:]...)
+	buf = binary.BigEndian.AppendUint64(buf, uint64(r.Height))
 	for _, part := range [][]byte{r.before.encode(), encodeVariants([]eventVariant{{r.Event, r.Listeners}})} {
 		buf = append(binary.BigEndian.AppendUint16(buf, uint16(len(part))), part...)
 	}
@@ -79,6 +89,7 @@ func DecodeRecord(id uint64, value []byte) (*Record, error) {
 	layout := in.take(1)[0]
 	r := &Record{feeForwarded: in.take(1)[0] == 1}
 	r.Credited = chain.PublicKey(in.take(len(chain.PublicKey{})))
+	r.Height = block.Height(in.u64())
 	before, ok := decodeBridgeProgress(part())
 	variants, valid := decodeVariants(id, part())
 	if layout != bridgeLayout || in.bad || !ok || !valid || len(variants) != 1 {
@@ -108,7 +119,7 @@ func readBridgeRecord(get func(key []byte) ([]byte, bool, error), bridge string,
 
 // executeAndRecord executes the next event of a bridge, and stores all that is needed to undo it.
 func (ex *execution) executeAndRecord(b *Config, p *bridgeProgress, v *eventVariant) (err error) {
-	r := &Record{Event: v.event, Listeners: v.voters, before: *p}
+	r := &Record{Event: v.event, Height: ex.Height(), Listeners: v.voters, before: *p}
 	if key := r.Event.removedKey(b.Name); key != nil {
 		if r.removed, _, err = ex.Get(key); err != nil {
 			return err
@@ -117,14 +128,7 @@ func (ex *execution) executeAndRecord(b *Config, p *bridgeProgress, v *eventVari
 	p.events = r.Event.ID
 	p.at = r.Event.At
 	p.history = r.History()
-	ex.credited = chain.PublicKey{}
-	ex.feeForwarded = false
-	if err := ex.executeBridgeEvent(b, p, &r.Event); err != nil {
-		return err
-	}
-	r.Credited = ex.credited
-	r.feeForwarded = ex.feeForwarded
-	if err := ex.followMove(b, r.before.version, p.version); err != nil {
+	if err := ex.executeBridgeEvent(b, p, r); err != nil {
 		return err
 	}
 	return ex.Set(RecordKey(b.Name, r.Event.ID), r.encode())

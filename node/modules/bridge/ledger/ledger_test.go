@@ -70,7 +70,8 @@ func TestBridge(t *testing.T) {
 		t.Error("a signed call with the signature of another key than the processor's")
 	}
 
-	b.attest(done(4, 2, false), done(5, 1, true))
+	ends := []Event{b.end(4, 2, false), b.end(5, 1, true)}
+	b.attest(ends...)
 	if got := b.eventTypes(); got != "mint bridge.returned bridge.paid " {
 		t.Errorf("events %q", got)
 	}
@@ -83,7 +84,7 @@ func TestBridge(t *testing.T) {
 	history := configured.Extend([32]byte{})
 	for _, e := range []Event{
 		deposit(2, user.pub, ethsig.Address{}, 100), deposit(3, user.pub, testToken, 7),
-		done(4, 2, false), done(5, 1, true),
+		ends[0], ends[1],
 	} {
 		history = e.Extend(history)
 	}

@@ -145,6 +145,9 @@ func readBridgeEvent(f *chain.Fields) (Event, error) {
 	case KindDone:
 		e.Withdrawal, e.Paid = f.Uint64("withdrawal"), f.Bool("paid")
 		f.Text("payer", &e.Payer)
+		f.Text("token", &e.Token)
+		f.Text("to", &e.To)
+		f.Text("amount", &e.Amount)
 	case KindConfigured:
 		e.Version = f.Uint64("version")
 		f.Text("sets", (*block.Hash)(&e.Sets))

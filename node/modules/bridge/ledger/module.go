@@ -58,6 +58,7 @@ func (Module) Describe() ([]chain.MessageType, []chain.EventType) {
 		chain.Emits[guardFields](EventEmergency), chain.Emits[feeFields](EventFeeSet),
 		chain.Emits[bridgeNameFields](EventStopped), chain.Emits[bridgeNameFields](EventContinued),
 		movement(EventReopened), chain.Emits[resolvedFields](EventResolved),
+		chain.Emits[unorderedFields](EventUnordered),
 	}
 }
 
@@ -72,6 +73,11 @@ func (Module) CheckSupply(h chain.Host, asset string) error {
 		return ErrBridgedAsset
 	}
 	return nil
+}
+
+// HasRole implements [chain.Module] for the processor's bridge key.
+func (Module) HasRole(h chain.Host, account chain.PublicKey) bool {
+	return account == (&execution{Host: h}).parent().bridgeProcessor
 }
 
 // Call implements [chain.Module] for [Withdraw].
@@ -142,11 +148,7 @@ func Open(s *chain.State) (*State, error) {
 }
 
 // execution is the execution of one message, or of one call of the App.
-type execution struct {
-	chain.Host
-	credited     chain.PublicKey // the account that the newest event of a contract has credited
-	feeForwarded bool            // that event has moved a fee
-}
+type execution struct{ chain.Host }
 
 // parent returns the parameters after the block before. Withdrawals and the App use them, so a change of the bridges
 // affects users from the next block on.

@@ -81,7 +81,8 @@ func (c *naiveContract) pay(digest [32]byte, o *SignedPaymentCall, refuse bool) 
 		change = 0
 	}
 	c.paid[o.ID] = !refuse
-	c.emit(Event{Kind: KindDone, Withdrawal: o.ID, Paid: !refuse}, o.Token, change)
+	c.emit(Event{Kind: KindDone, Withdrawal: o.ID, Paid: !refuse, Token: o.Token, To: o.To, Amount: o.Amount},
+		o.Token, change)
 	return ""
 }
 

@@ -23,8 +23,8 @@ type WithdrawalEnd struct {
 }
 
 // recordEnd keeps the result of the withdrawal that an event ends.
-func (ex *execution) recordEnd(b *Config, end *Event) error {
-	value := binary.BigEndian.AppendUint64([]byte{bridgeLayout, boolByte(end.Paid)}, end.At)
+func (ex *execution) recordEnd(b *Config, end *Event, paid bool) error {
+	value := binary.BigEndian.AppendUint64([]byte{bridgeLayout, boolByte(paid)}, end.At)
 	return ex.Set(bridgeItemKey(b.Name, bridgeEnds, end.Withdrawal), value)
 }
 
@@ -41,7 +41,7 @@ func outvotedKey(bridge string, listener ethsig.Address) []byte {
 	return append(bridgeKey(bridge+bridgeOutvoted), listener[:]...)
 }
 
-// recordOutvoted marks the listeners that have voted for another content than the elected one (PROTOCOL B28).
+// recordOutvoted marks the listeners that have voted for another content than the elected one (PROTOCOL B3).
 func (ex *execution) recordOutvoted(b *Config, variants []eventVariant, elected int) error {
 	value := binary.BigEndian.AppendUint64([]byte{bridgeLayout}, variants[elected].event.ID)
 	for i := range variants {

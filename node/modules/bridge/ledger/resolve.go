@@ -17,24 +17,28 @@ const (
 
 	// MaxUndoneEvents is how many events one [ResolveMessage] can undo.
 	MaxUndoneEvents = 4096
+	// MaxListed bounds each of its lists.
+	MaxListed = maxBridgeItems
 )
 
-// ResolveMessage is a vote to end a divergence. It takes effect when two of three groups have sent the same message
-// (PROTOCOL B21). On a bridge with a delay, the approvers must be one of them (B29). The chain then undoes its events
-// after Keep, and the listeners attest those of the contract.
-//
-// A credit is taken back from the balance of its account, and then from the open withdrawals of that account. The rest
-// is taken from Holders in the same way, and then from the balance of LossAccount.
+// ResolveMessage is a vote to end the stop of a bridge. It takes effect when two of three groups have sent the same
+// message (PROTOCOL B21). On a bridge with a delay, the approvers must be one of them (B28).
 type ResolveMessage struct {
 	Bridge string `json:"bridge"`
-	// Resolutions and History are those of the [Bridge] that the voter has examined.
-	Resolutions uint64     `json:"resolutions"`
-	History     block.Hash `json:"history"`
-	// Keep is the newest event that both chains have. If it is [Bridge.Events], only an earlier loss is booked.
+	// Resolutions is the number of earlier ones.
+	Resolutions uint64 `json:"resolutions"`
+	// Events is the newest event that the voter has examined, and History the chain's hash up to it. Unordered payments
+	// up to this event no longer stop the bridge.
+	Events  uint64     `json:"events"`
+	History block.Hash `json:"history"`
+	// Keep is the newest of these events that stays. The others are undone, and their credits become missing.
 	Keep uint64 `json:"keep"`
-	// Holders are up to 256 accounts to which the credits have been moved.
-	Holders     []chain.PublicKey `json:"holders,omitempty"`
-	LossAccount chain.PublicKey   `json:"loss_account"`
+	// Void has open withdrawals that are to return to their accounts, where a later vote can take them.
+	Void []uint64 `json:"void,omitempty"`
+	// Take is burnt in this order, until nothing is missing.
+	Take []Holding `json:"take,omitempty"`
+	// LossAccount is the account whose deposits cover the rest, until the next resolution. Zero means none.
+	LossAccount chain.PublicKey `json:"loss_account,omitzero"`
 }
 
 // resolvedFields has the fields of [EventResolved].
@@ -53,8 +57,8 @@ func (m ResolveMessage) MarshalJSON() ([]byte, error) {
 
 func decodeResolve(f *chain.Fields) (chain.ModuleMessage, error) {
 	m, err := chain.ReadFields[ResolveMessage](f)
-	if err == nil && len(m.Holders) > maxBridgeItems {
-		err = fmt.Errorf("%d holders, at most %d", len(m.Holders), maxBridgeItems)
+	if n := max(len(m.Void), len(m.Take)); err == nil && n > MaxListed {
+		err = fmt.Errorf("a list has %d entries, at most %d", n, MaxListed)
 	}
 	return &m, err
 }
@@ -74,15 +78,11 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 		return err
 	}
 	t, err := ex.divergence(b)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case m.Resolutions != t.Resolutions || m.History != p.history:
-		return errors.New("the bridge has changed since it was examined")
-	case m.Keep > p.events || p.events-m.Keep > MaxUndoneEvents:
-		return fmt.Errorf("keep is not among the newest %d events", MaxUndoneEvents)
-	case m.Keep == p.events && len(t.Missing) == 0 && t.Unconfirmed == block.Hash{}:
-		return errors.New("nothing to resolve")
+	}
+	if err := m.check(ex, p, t); err != nil {
+		return err
 	}
 	voter, _ := ex.sender().EVMAddress()
 	voters, err := t.vote(voter, m, now)
@@ -93,8 +93,7 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 	if agree < 2 || b.Delay > 0 && !hasQuorum(&now.approvers, voters) {
 		return ex.setDivergence(b, t)
 	}
-	s := &resolution{ex: ex, bridge: b, divergence: t}
-	if err := s.run(m, p); err != nil {
+	if err := m.apply(ex, b, p, t); err != nil {
 		return err
 	}
 	sets := b.sets(now.bridgeProcessor, &now.listeners, &now.approvers)
@@ -144,96 +143,86 @@ func (t *Divergence) vote(voter ethsig.Address, m *ResolveMessage, now *params) 
 	return voters, nil
 }
 
-// claim is an amount that an account should not have received.
-type claim struct {
-	account chain.PublicKey
-	asset   string
-	amount  chain.Amount
-}
-
-// addClaim keeps one claim for each account and asset.
-func addClaim(claims []claim, c claim) []claim {
-	i := slices.IndexFunc(claims, func(o claim) bool { return o.account == c.account && o.asset == c.asset })
-	if i < 0 {
-		return append(claims, c)
-	}
-	claims[i].amount, _ = claims[i].amount.Add(c.amount) // see maxCreditBits
-	return claims
-}
-
-// resolution is the execution of a [ResolveMessage].
-type resolution struct {
-	ex         *execution
-	bridge     *Config
-	divergence *Divergence
-	open       map[chain.PublicKey][]*Withdrawal // by account, the newest first
-}
-
-func (s *resolution) run(m *ResolveMessage, p *bridgeProgress) error {
-	t := s.divergence
-	t.Resolutions++
-	t.Votes = nil
-	t.LossAccount = m.LossAccount
-	s.ex.Emit(EventResolved, resolvedFields{m.Bridge, m.Keep, p.events - m.Keep, m.LossAccount})
-	claims, err := s.undo(p, m.Keep)
-	if err != nil {
-		return err
-	}
-	if err := s.readOpen(); err != nil {
-		return err
-	}
-	for _, a := range s.bridge.Assets {
-		if err := s.book(a.Asset, claims, m.Holders); err != nil {
-			return err
+// check rejects a vote that is not about the present state. A vote that undoes nothing stays valid after further
+// events: otherwise anybody could prevent it with deposits.
+func (m *ResolveMessage) check(ex *execution, p *bridgeProgress, t *Divergence) error {
+	var history block.Hash
+	if m.Events > 0 && m.Events <= p.events {
+		r, err := readBridgeRecord(ex.Get, m.Bridge, m.Events)
+		if err != nil {
+			return ex.Fail(err)
 		}
+		history = r.History()
+	}
+	undoes := m.Keep < m.Events
+	switch {
+	case m.Resolutions != t.Resolutions, m.History != history, m.Events > p.events, undoes && m.Events < p.events:
+		return errors.New("the bridge has changed since it was examined")
+	case m.Keep > m.Events || m.Events-m.Keep > MaxUndoneEvents:
+		return fmt.Errorf("keep is not among the newest %d events", MaxUndoneEvents)
+	case !undoes && !t.unresolved():
+		return errors.New("nothing to resolve")
 	}
 	return nil
 }
 
-// undo returns the bridge to the state after event keep, but for the balances. It returns the credits of the events.
-func (s *resolution) undo(p *bridgeProgress, keep uint64) (claims []claim, err error) {
-	ex, b := s.ex, s.bridge
-	if err := ex.deleteAll(bridgeKey(b.Name + bridgeEvents)); err != nil { // votes that continue the wrong history
-		return nil, err
+func (m *ResolveMessage) apply(ex *execution, b *Config, p *bridgeProgress, t *Divergence) error {
+	t.Resolutions++
+	t.Votes = nil
+	t.LossAccount = m.LossAccount
+	t.Unordered = slices.DeleteFunc(t.Unordered, func(id uint64) bool { return id <= m.Events })
+	ex.Emit(EventResolved, resolvedFields{m.Bridge, m.Keep, m.Events - m.Keep, m.LossAccount})
+	// Pending votes may continue a wrong history. Honest listeners send theirs again.
+	if err := ex.deleteAll(bridgeKey(b.Name + bridgeEvents)); err != nil {
+		return err
 	}
-	next := p.nextWithdrawal
-	for p.events > keep {
-		r, err := readBridgeRecord(ex.Get, b.Name, p.events)
-		if err != nil {
-			return nil, ex.Fail(err)
+	for range m.Events - m.Keep {
+		if err := ex.undo(b, p, t); err != nil {
+			return err
 		}
-		c := claim{account: r.Credited, amount: r.Event.Amount}
-		if w := r.Withdrawal(b); w != nil {
-			c.asset = w.Asset
-			c.amount = w.Amount
-			if r.feeForwarded &&
-				s.ex.Transfer(chain.EventFee, chain.EVMAccount(r.Event.Payer), b.FeeAccount, w.Asset, w.Fee) != nil {
-				w.Fee = chain.Amount{} // the payer has spent it, and the fee account does not pay twice
-			}
-			r.removed = w.encode()
-			if err := ex.Set(bridgeItemKey(b.Name, bridgeEnds, w.ID), nil); err != nil {
-				return nil, err
-			}
-			s.ex.Emit(EventReopened, w.eventFields(b))
-		} else if a := b.token(r.Event.Token); a != nil {
-			c.asset = a.Asset
-		}
-		if r.Credited != (chain.PublicKey{}) {
-			claims = addClaim(claims, c)
-		}
-		if r.removed != nil {
-			err = ex.restore(r.Event.removedKey(b.Name), r.removed)
-		}
-		if err := errors.Join(err, ex.Set(RecordKey(b.Name, p.events), nil)); err != nil {
-			return nil, err
-		}
-		if err := ex.followMove(b, p.version, r.before.version); err != nil {
-			return nil, err
-		}
-		*p = r.before
 	}
-	p.nextWithdrawal = next
-	return claims, ex.Set(bridgeKey(b.Name), p.encode())
+	for _, id := range m.Void {
+		if err := ex.void(b, id); err != nil {
+			return err
+		}
+	}
+	for _, h := range m.Take {
+		if b.asset(h.Asset) == nil {
+			return errors.New("take: asset is not of this bridge")
+		}
+		if err := ex.cover(t, h); err != nil {
+			return fmt.Errorf("take from %s: %w", h.Account, err)
+		}
+	}
+	return ex.Set(bridgeKey(b.Name), p.encode())
+}
+
+// undo returns the bridge to the state before its newest event. A credit stays in its account, and becomes missing.
+func (ex *execution) undo(b *Config, p *bridgeProgress, t *Divergence) error {
+	r, err := readBridgeRecord(ex.Get, b.Name, p.events)
+	if err != nil {
+		return ex.Fail(err)
+	}
+	e := &r.Event
+	t.BookUndone(b, r)
+	w := r.Withdrawal(b)
+	if w != nil {
+		payer := chain.EVMAccount(e.Payer)
+		if r.feeForwarded && ex.Transfer(chain.EventFee, payer, b.FeeAccount, w.Asset, w.Fee) != nil {
+			w.Fee = chain.Amount{} // the payer has spent it, and the fee account does not pay twice
+		}
+		r.removed = w.encode()
+		if err := ex.Set(bridgeItemKey(b.Name, bridgeEnds, w.ID), nil); err != nil {
+			return err
+		}
+		ex.Emit(EventReopened, w.eventFields(b))
+	}
+	if r.removed != nil {
+		err = ex.restore(e.removedKey(b.Name), r.removed)
+	}
+	r.before.nextWithdrawal = p.nextWithdrawal
+	*p = r.before
+	return errors.Join(err, ex.Set(RecordKey(b.Name, e.ID), nil))
 }
 
 // restore sets an entry that an undone event has removed, unless there is a newer one: two groups may have replaced a
@@ -245,104 +234,17 @@ func (ex *execution) restore(key, value []byte) error {
 	return ex.Set(key, value)
 }
 
-func (s *resolution) readOpen() error {
-	s.open = map[chain.PublicKey][]*Withdrawal{}
-	all, err := s.ex.openWithdrawals(s.bridge)
-	for _, w := range all {
-		s.open[w.Account] = append(s.open[w.Account], w)
+// void revokes a withdrawal, unless it has ended. Its fee stays in the fee account, where a vote can take it.
+func (ex *execution) void(b *Config, id uint64) error {
+	w, err := b.withdrawal(ex.Get, id)
+	if err != nil {
+		return ex.Fail(err)
 	}
-	return err
-}
-
-// book takes the credits of one asset back: from their accounts, then from the holders, then from the loss account.
-func (s *resolution) book(asset string, claims []claim, holders []chain.PublicKey) error {
-	t := s.divergence
-	rest := t.Missing[asset]      // is neither burnt nor on its way back
-	for account := range s.open { // the order does not change the sum
-		expected, _, err := s.returning(account, asset)
-		if err != nil {
-			return err
-		}
-		rest, _ = rest.Sub(least(rest, expected))
-	}
-	for _, c := range claims {
-		if c.asset != asset {
-			continue
-		}
-		t.addMissing(asset, c.amount)
-		burnt, voided, err := s.takeBack(c)
-		if err != nil {
-			return err
-		}
-		c.amount, _ = c.amount.Sub(burnt)
-		if err := s.addDebt(c); err != nil {
-			return err
-		}
-		gone, _ := c.amount.Sub(voided)
-		rest, _ = rest.Add(gone)
-	}
-	for _, h := range holders {
-		burnt, voided, err := s.takeBack(claim{h, asset, rest})
-		if err != nil {
-			return err
-		}
-		if err := s.addDebt(claim{h, asset, voided}); err != nil {
-			return err
-		}
-		taken, _ := burnt.Add(voided)
-		rest, _ = rest.Sub(taken)
-	}
-	_, err := s.ex.cover(t, claim{t.LossAccount, asset, t.Missing[asset]})
-	return err
-}
-
-// takeBack burns up to the amount of a claim, and voids withdrawals of its account for the rest. It returns how much
-// of the claim it has burnt, and how much is in void withdrawals.
-func (s *resolution) takeBack(c claim) (burnt, voided chain.Amount, err error) {
-	if burnt, err = s.ex.cover(s.divergence, c); err != nil {
-		return burnt, voided, err
-	}
-	rest, _ := c.amount.Sub(burnt)
-	_, voided, err = s.returning(c.account, c.asset)
-	for _, w := range s.open[c.account] {
-		if err != nil || voided.Cmp(rest) >= 0 {
-			break
-		}
-		if w.Asset == c.asset && !w.Void {
-			voided, _ = voided.Add(w.Amount) // see maxCreditBits
-			w.Void = true
-			w.Approvals = nil
-			err = s.ex.setWithdrawal(s.bridge, w)
-		}
-	}
-	return burnt, least(voided, rest), err
-}
-
-// returning returns how much of the void withdrawals of an account will repay its debt, and how much will be left.
-func (s *resolution) returning(account chain.PublicKey, asset string) (repays, left chain.Amount, err error) {
-	var void chain.Amount
-	for _, w := range s.open[account] {
-		if w.Void && w.Asset == asset {
-			void, _ = void.Add(w.Amount)
-		}
-	}
-	if void.IsZero() {
-		return repays, left, nil
-	}
-	debt, _, err := s.ex.debt(s.bridge, account, asset)
-	repays = least(void, debt)
-	left, _ = void.Sub(repays)
-	return repays, left, err
-}
-
-func (s *resolution) addDebt(c claim) error {
-	if c.amount.IsZero() {
+	if w == nil || w.Void {
 		return nil
 	}
-	debt, _, err := s.ex.debt(s.bridge, c.account, c.asset)
-	if err != nil {
-		return err
-	}
-	c.amount, _ = c.amount.Add(debt)
-	return s.ex.setDebt(s.bridge, c, s.divergence.LossAccount)
+	w.Void = true
+	w.Approvals = nil
+	w.Fee = chain.Amount{}
+	return ex.setWithdrawal(b, w)
 }

@@ -25,6 +25,7 @@ const (
 	bridgeEvents      = "/e/" // pending events
 	bridgeWithdrawals = "/w/" // open withdrawals
 	bridgeRotations   = "/c/" // sets that the contract does not have yet
+	bridgeUsed        = "/u/" // numbers that the contract has used without an open withdrawal
 )
 
 func bridgeKey(name string) []byte { return []byte(bridgePrefix + name) }
@@ -92,13 +93,13 @@ func encodeVariants(variants []eventVariant) []byte {
 	for i := range variants {
 		e := &variants[i].event
 		buf = binary.BigEndian.AppendUint64(buf, e.At)
+		amount := e.Amount.Bytes32()
 		switch e.Kind {
 		case KindDeposit:
-			amount := e.Amount.Bytes32()
 			buf = slices.Concat(buf, []byte{codeDeposit}, e.Account[:], e.Token[:], amount[:])
 		case KindDone:
 			buf = binary.BigEndian.AppendUint64(append(buf, codeDone), e.Withdrawal)
-			buf = append(append(buf, boolByte(e.Paid)), e.Payer[:]...)
+			buf = slices.Concat(buf, []byte{boolByte(e.Paid)}, e.Payer[:], e.Token[:], e.To[:], amount[:])
 		case KindConfigured:
 			buf = binary.BigEndian.AppendUint64(append(buf, codeConfigured), e.Version)
 			buf = append(buf, e.Sets[:]...)
@@ -138,6 +139,9 @@ func decodeVariants(id uint64, data []byte) ([]eventVariant, bool) {
 			paid := r.take(1)[0]
 			e.Paid, r.bad = paid == 1, r.bad || paid > 1
 			e.Payer = ethsig.Address(r.take(ethsig.AddressBytes))
+			e.Token = ethsig.Address(r.take(ethsig.AddressBytes))
+			e.To = ethsig.Address(r.take(ethsig.AddressBytes))
+			e.Amount = chain.AmountFromBytes32([32]byte(r.take(32)))
 		case codeConfigured:
 			e.Kind = KindConfigured
 			e.Version = r.u64()
@@ -195,7 +199,8 @@ func (w *Withdrawal) encode() []byte {
 	return buf
 }
 
-func (b *Config) decodeWithdrawal(id uint64, data []byte) (*Withdrawal, bool) {
+// DecodeWithdrawal returns false unless data is a withdrawal of an asset of the bridge.
+func (b *Config) DecodeWithdrawal(id uint64, data []byte) (*Withdrawal, bool) {
 	if len(data) < withdrawalBytes || data[0]&^voidBit != bridgeLayout {
 		return nil, false
 	}
@@ -246,8 +251,6 @@ func (s *State) Bridges() ([]Bridge, error) {
 			Version: p.version,
 		}
 		bridges[i].Assets = slices.Clone(c.Assets)
-		bridges[i].Moves = slices.Clone(c.Moves)
-		bridges[i].Contract = c.ContractAt(p.version)
 		if bridges[i].Divergence, err = readDivergence(s.Map().Get, c.Name); err != nil {
 			return nil, err
 		}
@@ -315,7 +318,7 @@ func (s *State) Withdrawals(bridge string, after uint64, limit int) ([]Withdrawa
 	}
 	var list []Withdrawal
 	err = s.bridgeItems(bridge, bridgeWithdrawals, after, func(id uint64, value []byte) (more, ok bool) {
-		w, ok := b.decodeWithdrawal(id, value)
+		w, ok := b.DecodeWithdrawal(id, value)
 		if ok {
 			list = append(list, *w)
 		}
@@ -325,7 +328,7 @@ func (s *State) Withdrawals(bridge string, after uint64, limit int) ([]Withdrawa
 }
 
 // Withdrawal returns an open withdrawal. It returns nil for one that is closed, and for an id that was never assigned:
-// one from [Bridge.NextWithdrawal] on. It returns [ErrNoBridge].
+// one from [Bridge.NextWithdrawal] on, or one that the contract had used. It returns [ErrNoBridge].
 func (s *State) Withdrawal(bridge string, id uint64) (*Withdrawal, error) {
 	b, err := s.bridgeConfig(bridge)
 	if err != nil {
@@ -342,11 +345,16 @@ func (b *Config) withdrawal(get func(key []byte) ([]byte, bool, error), id uint6
 	if !ok {
 		return nil, nil
 	}
-	w, ok := b.decodeWithdrawal(id, data)
+	w, ok := b.DecodeWithdrawal(id, data)
 	if !ok {
 		return nil, fmt.Errorf("%w: withdrawal %d", chain.ErrBadState, id)
 	}
 	return w, nil
+}
+
+// WithdrawalKey returns the state's key for an open withdrawal. [Config.DecodeWithdrawal] decodes its value.
+func WithdrawalKey(bridge string, id uint64) []byte {
+	return bridgeItemKey(bridge, bridgeWithdrawals, id)
 }
 
 // Votes returns the events that a listener has voted for and that are not executed yet, by id. It returns

@@ -30,8 +30,8 @@ type Config struct {
 	// a deposit cannot receive.
 	FeeAccount chain.PublicKey `json:"fee_account"`
 	Assets     []Asset         `json:"assets"`
-	// Moves are those to other contracts. A genesis file has none.
-	Moves []Move `json:"moves,omitempty"`
+	// Closed makes the contract refuse deposits.
+	Closed bool `json:"closed,omitempty"`
 }
 
 // Asset is an asset that exists on this chain as far as the contract of a bridge holds it.
@@ -86,10 +86,11 @@ type Event struct {
 	Amount  chain.Amount
 
 	// Withdrawal is the id of a withdrawal. Paid is false if its receiver has refused the payment, or a group has
-	// stopped it. Payer has called the contract.
+	// stopped it. Payer has called the contract. Token, To and Amount are those of the signed call.
 	Withdrawal uint64
 	Paid       bool
 	Payer      ethsig.Address
+	To         ethsig.Address
 
 	// Version and Sets are the version and the hash of new sets, see [Sets.Hash].
 	Version uint64
@@ -118,7 +119,10 @@ func (e Event) MarshalJSON() ([]byte, error) {
 			Withdrawal uint64         `json:"withdrawal"`
 			Paid       bool           `json:"paid"`
 			Payer      ethsig.Address `json:"payer"`
-		}{h, e.Withdrawal, e.Paid, e.Payer})
+			Token      ethsig.Address `json:"token"`
+			To         ethsig.Address `json:"to"`
+			Amount     chain.Amount   `json:"amount"`
+		}{h, e.Withdrawal, e.Paid, e.Payer, e.Token, e.To, e.Amount})
 	case KindConfigured:
 		return json.Marshal(struct {
 			head
@@ -136,7 +140,8 @@ func (e *Event) Extend(history [32]byte) [32]byte {
 	case KindDeposit:
 		words = abiWords(abiUint(1), e.Account, abiAddress(e.Token), e.Amount.Bytes32())
 	case KindDone:
-		words = abiWords(abiUint(2), abiUint(e.Withdrawal), abiUint(uint64(boolByte(e.Paid))), abiAddress(e.Payer))
+		words = abiWords(abiUint(2), abiUint(e.Withdrawal), abiUint(uint64(boolByte(e.Paid))), abiAddress(e.Payer),
+			abiAddress(e.Token), abiAddress(e.To), e.Amount.Bytes32())
 	case KindConfigured:
 		words = abiWords(abiUint(3), abiUint(e.Version), e.Sets)
 	}
@@ -170,6 +175,7 @@ type Sets struct {
 	ApproverQuorum int              `json:"approver_quorum"`
 	PayGas         uint32           `json:"pay_gas"`
 	Delay          uint32           `json:"delay"`
+	Closed         bool             `json:"closed,omitempty"`
 	Listeners      []ethsig.Address `json:"listeners"`
 	Approvers      []ethsig.Address `json:"approvers"`
 	Tokens         []ethsig.Address `json:"tokens"`
@@ -180,11 +186,11 @@ type Sets struct {
 // ABI returns the sets as the contract's functions take them: the bytes of a dynamic tuple, without the offset that
 // leads to it.
 func (s *Sets) ABI() []byte {
-	const head = 9 // words before the lists
+	const head = 10 // words before the lists
 	at := uint64(32 * head)
 	words := [][32]byte{
 		abiAddress(s.Processor), abiUint(uint64(s.ListenerQuorum)), abiUint(uint64(s.ApproverQuorum)),
-		abiUint(uint64(s.PayGas)), abiUint(uint64(s.Delay)),
+		abiUint(uint64(s.PayGas)), abiUint(uint64(s.Delay)), abiUint(uint64(boolByte(s.Closed))),
 	}
 	lists := [][]ethsig.Address{s.Listeners, s.Approvers, s.Tokens}
 	for _, list := range lists {
@@ -243,6 +249,11 @@ func (w *Withdrawal) payment(b *Config) *Withdrawal {
 	return &Withdrawal{ID: w.ID, Account: w.Account, To: b.Contract, Void: true}
 }
 
+// Orders reports whether an event with the withdrawal's number has its token, receiver and amount. w may be nil.
+func (w *Withdrawal) Orders(e *Event) bool {
+	return w != nil && w.Token == e.Token && w.To == e.To && w.Amount == e.Amount
+}
+
 // Approval is an approver's signature of a withdrawal.
 type Approval struct {
 	Approver  ethsig.Address
@@ -261,8 +272,6 @@ type SignedConfigureCall struct {
 	// Version is the version that the sets will have.
 	Version uint64 `json:"version"`
 	Sets    Sets   `json:"sets"`
-	// Successor is the contract that takes over with these sets, or zero.
-	Successor ethsig.Address `json:"successor,omitzero"`
 	// Signatures are those of two of the three groups of the version before, by ascending address.
 	Signatures []byte `json:"signatures"`
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata")
@@ -34,6 +35,10 @@ func TestBridgeVectors(t *testing.T) {
 		deposit(3, newWallet(0).pub, testToken, 7), done(4, 1, true), done(5, 2, false),
 	}
 	events[3].Payer, events[4].Payer = deployer, deployer
+	events[3].To = ethsig.Address{0xaa, 0xbb}
+	events[3].Amount = chain.NewAmount(500_000)
+	events[4].To = ethsig.Address{0: 0xee, 19: 1} // refuses Ether
+	events[4].Amount = chain.NewAmount(1)
 	var history [32]byte
 	var histories []hexBytes
 	for i := range events {

@@ -3,9 +3,11 @@ package ledger
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -92,5 +94,17 @@ func TestWalletConfirmsAnUpgrade(t *testing.T) {
 	b.must(newEVMWallet(21), confirm)
 	if got := b.s.ProposalProblem(); got != "" {
 		t.Error(got)
+	}
+}
+
+// A thief with a copy of a voter's key could otherwise lock its owner out of the vote that replaces it.
+func TestVotersKeepTheirKeys(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	m := map[string]any{"type": "add_key", "public_key": newEVMWallet(2).pub}
+	for i, voter := range []evmWallet{newEVMWallet(10), newEVMWallet(20), newEVMWallet(30)} {
+		b.attest(deposit(uint64(i+1), voter.pub, ethsig.Address{}, 1))
+		if refused := b.try(voter, m); !strings.Contains(refused, "has a role") {
+			t.Errorf("%s: %q", voter.pub, refused)
+		}
 	}
 }

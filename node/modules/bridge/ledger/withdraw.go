@@ -16,7 +16,7 @@ const (
 	EventDeposit    = "bridge.deposit"    // an account has received a deposit
 	EventWithdrawal = "bridge.withdrawal" // a withdrawal is open
 	EventPaid       = "bridge.paid"       // the contract has paid a withdrawal
-	EventReturned   = "bridge.returned"   // the receiver has refused, and the account has its amount back
+	EventReturned   = "bridge.returned"   // the contract has not paid, and the account has its amount back
 	EventSurplus    = "bridge.surplus"    // the contract holds an amount that no account can receive
 	EventRotated    = "bridge.rotated"    // the bridges have new keys
 )
@@ -83,7 +83,7 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 		return 0, errors.New("asset is not of this bridge")
 	case m.Amount.Cmp(asset.MinWithdraw) < 0:
 		return 0, errors.New("below min_withdraw")
-	case m.To.IsZero() || b.hasContract(m.To):
+	case m.To.IsZero() || m.To == b.Contract:
 		return 0, errors.New("to the zero address or the contract")
 	}
 	if err := ex.checkNotPaused(b); err != nil {
@@ -97,6 +97,9 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 	}
 	p, err := ex.bridgeProgress(b)
 	if err != nil {
+		return 0, err
+	}
+	if err := ex.skipUsedNumbers(b, p); err != nil {
 		return 0, err
 	}
 	room, err := ex.CanReceive(b.FeeAccount, m.Asset, asset.Fee)
@@ -179,9 +182,6 @@ func (m *ApproveMessage) Execute(h chain.Host) error {
 	approver, _ := ex.sender().EVMAddress()
 	if !hasAddress(&now.approvers, approver) {
 		return errors.New("not an approver")
-	}
-	if b, err = ex.current(b); err != nil {
-		return err
 	}
 	added := false
 	for i := range m.Withdrawals {

@@ -68,7 +68,10 @@ async function show(b, newKeys) {
   // Without a processor there are no orders, and so no list.
   const open = b.open ? await read(`/${b.name}/withdrawals?limit=${listed}`).catch(() => ({})) : {};
   const now = facts([
-    b.stopped && ['Stopped', 'Its assets do not move until the operators have resolved a divergence.'],
+    b.stopped && ['Stopped', 'Its assets do not move until the operators have resolved that.'],
+    b.unordered && ['Alarm', 'The contract has made a payment that the chain did not order.'],
+    ...b.assets.filter((a) => a.loss).map((a) => ['Missing', `${a.loss} ${a.asset}`]),
+    b.closed && ['Closed', 'The contract takes no deposits.'],
     b.paused_until_ms > Date.now() && ['Paused', `until ${date(b.paused_until_ms)}`],
     newKeys && ['Keys or settings', `change at ${date(newKeys.due_ms)}`],
     ...(newKeys?.changes ?? []).map((change) => ['Change', change]),

@@ -10,7 +10,7 @@ interface IERC20 {
 /// The contract has no owner and cannot be upgraded. Two of the three groups (processor, listeners, approvers) can replace all keys.
 /// They can therefore also spend the assets, but only after a delay: new keys and payments above a limit wait for it.
 ///
-/// Tokens whose balances change without a transfer must not be listed.
+/// Tokens whose balances change without a transfer, or that charge the sender on top of the amount, must not be listed.
 contract Bridge {
     struct Sets {
         address processor;
@@ -18,6 +18,7 @@ contract Bridge {
         uint16 approverQuorum;
         uint32 payGas; // each payment offers its receiver this much gas; hard forks change what gas buys
         uint32 delay; // seconds that new sets and payments above a limit wait, and the period of the limits
+        bool closed; // deposits are refused
         address[] listeners;
         address[] approvers;
         address[] tokens; // the zero address stands for Ether
@@ -27,16 +28,6 @@ contract Bridge {
     struct Allowance {
         uint256 used;
         uint256 until; // end of the period
-    }
-
-    /// What a successor continues.
-    struct Legacy {
-        bytes32 history;
-        uint64 events;
-        uint64 version;
-        uint64 pausedUntil;
-        uint64 pauses;
-        uint64 stops;
     }
 
     struct Wait {
@@ -55,11 +46,9 @@ contract Bridge {
         keccak256("EIP712Domain(string name,string version,uint256 chainId,address verifyingContract,bytes32 salt)");
     bytes32 private constant WITHDRAW = keccak256("Withdraw(uint64 id,address token,address to,uint256 amount)");
     bytes32 private constant CONFIGURE = keccak256("Configure(uint64 version,bytes32 sets)");
-    bytes32 private constant MOVE = keccak256("Move(uint64 version,bytes32 sets,address successor)");
     bytes32 private constant GUARD = keccak256("Guard(uint8 action,uint64 round)");
 
     bytes32 public immutable chain; // SHA-256 of the baton chain's id
-    bytes32 public history; // SHA-256 over all events, see _record
     bytes32 public sets; // Keccak-256 of the current sets
     uint64 public events; // id of the newest event
     uint64 public version; // of the sets
@@ -71,13 +60,11 @@ contract Bridge {
     uint32 public delay;
     uint64 private pauses; // counts pauses and their ends
     uint64 private stops;
-    uint64 private holds; // payments above a limit that are neither made nor stopped
+    uint64 private holds; // withdrawals that are held, and have neither ended nor been stopped
     uint64 private heldUntil; // when the newest of them is due; 0 if there is none
     uint64 private keysAt; // when the newest announced sets are due
     uint64[3] private nextPause; // of each group
-    address public predecessor; // until it has moved here
-    address public successor;
-    bool private closed; // there is a predecessor or a successor
+    bool public closed;
     uint64 public waitingSince; // no order that waits is older than this block
     bool private transient busy;
     // The lowest byte is the role. A token has its limit above that, in the same slot: the largest sets must fit into a transaction.
@@ -85,15 +72,19 @@ contract Bridge {
     mapping(uint256 => uint256) public paid; // one bit for each withdrawal, 256 in a word
     mapping(address token => Allowance) private allowances;
     mapping(bytes32 digest => Wait) public waits;
-    address private previous; // the predecessor, after it has moved here
+    mapping(uint64 withdrawal => uint64) private heldIn; // stops + 1 when it was last held
+    mapping(uint64 id => bytes32) private histories; // SHA-256 over the events up to this one, see _record
 
     event Deposit(uint64 indexed id, bytes32 indexed account, address indexed token, uint256 amount, bytes32 history);
-    event Done(uint64 indexed id, uint64 indexed withdrawal, address indexed payer, bool paid, bytes32 history);
+    event Done(
+        uint64 indexed id, uint64 indexed withdrawal, address indexed payer, bool paid, address token, address to, uint256 amount,
+        bytes32 history
+    );
     event Configured(uint64 indexed id, uint64 indexed version, bytes32 sets, bytes32 history);
 
     // These are not part of the history.
     event Held(uint64 indexed withdrawal, address token, address to, uint256 amount, uint64 until);
-    event Announced(uint64 indexed version, bytes32 sets, address successor, uint64 until);
+    event Announced(uint64 indexed version, bytes32 sets, uint64 until);
     event Guarded(uint8 indexed action, uint64 round);
 
     error Busy();
@@ -110,22 +101,22 @@ contract Bridge {
 
     modifier alone() {
         if (busy) revert Busy();
-        if (closed) revert Closed();
         busy = true;
         _;
         busy = false;
     }
 
-    /// The first sets have the version `before` + 1. With a predecessor, the contract does nothing until that has moved here.
-    constructor(bytes32 chain_, uint64 before, address predecessor_, Sets memory first) {
+    /// The first sets have the version `before` + 1.
+    constructor(bytes32 chain_, uint64 before, Sets memory first) {
         chain = chain_;
-        (version, predecessor, closed) = (before, predecessor_, predecessor_ != address(0));
+        version = before;
         _configure(first);
     }
 
     /// Credits `account` on the baton chain with the amount that arrives here. For a token, the caller approves the amount first.
     function deposit(bytes32 account, address token, uint256 amount) external payable alone {
         if (block.timestamp < pausedUntil) revert Paused();
+        if (closed) revert Closed();
         if (account == 0) revert BadAccount();
         if (uint8(roles[version][token]) != TOKEN) revert BadToken();
         if (msg.value != (token == address(0) ? amount : 0)) revert BadAmount();
@@ -147,28 +138,28 @@ contract Bridge {
     /// of that time. After a stop, the call ends the withdrawal unpaid.
     function withdraw(uint64 id, address token, address to, uint256 amount, bytes calldata signatures) external alone {
         if (paid[id >> 8] & (1 << (id & 255)) != 0) revert AlreadyDone();
-        if (_endedBefore(id)) revert AlreadyDone();
         if (pausedUntil > block.timestamp) revert Paused();
         bytes32 digest = _digest(keccak256(abi.encode(WITHDRAW, id, token, to, amount)));
         _checkPayment(digest, signatures);
         Wait memory wait = waits[digest];
         if (wait.until == 0 && !_fits(token, amount)) {
-            holds++;
+            if (heldIn[id] != stops + 1) holds++; // several signed calls can have one number
+            heldIn[id] = stops + 1;
             heldUntil = _beginWait(digest);
             emit Held(id, token, to, amount, heldUntil);
             return;
         }
         paid[id >> 8] |= 1 << (id & 255);
+        if (heldIn[id] == stops + 1 && --holds == 0) heldUntil = 0;
         bool ok;
         if (wait.until == 0) {
             ok = _pay(token, to, amount);
             if (ok) _use(token, amount);
         } else if (wait.stops == stops) {
             if (block.timestamp < wait.until) revert TooEarly();
-            if (--holds == 0) heldUntil = 0;
             ok = _pay(token, to, amount);
         }
-        _end(id, ok);
+        _end(id, ok, token, to, amount);
     }
 
     /// Replaces all sets. `signatures` are of two of the three groups, by ascending address. A group is the processor, or a quorum of
@@ -180,40 +171,7 @@ contract Bridge {
         bytes32 hash = keccak256(abi.encode(next));
         bytes32 digest = _digest(keccak256(abi.encode(CONFIGURE, version + 1, hash)));
         if (!_two(_groups(digest, signatures))) revert BadSignatures();
-        if (hash == sets || _hasWaited(digest, hash, address(0))) _configure(next);
-    }
-
-    /// Is `configure`, after which the contract `to` has the assets and continues the history. This one is closed for ever.
-    function move(Sets calldata next, address to, bytes calldata signatures) external alone {
-        bytes32 hash = keccak256(abi.encode(next));
-        bytes32 digest = _digest(keccak256(abi.encode(MOVE, version + 1, hash, to)));
-        if (!_two(_groups(digest, signatures))) revert BadSignatures();
-        if (!_hasWaited(digest, hash, to)) return;
-        (successor, closed, keysAt) = (to, true, 0);
-        _bequeath(next);
-        (version, sets) = (version + 1, hash);
-        _recordSets();
-    }
-
-    /// The predecessor calls this once, with its Ether. Both contracts then have the same newest event.
-    function inherit(Legacy calldata l, Sets calldata next) external payable {
-        if (msg.sender != predecessor) revert Closed();
-        (previous, predecessor, closed) = (msg.sender, address(0), false);
-        (history, events, version) = (l.history, l.events, l.version);
-        (pausedUntil, pauses, stops) = (l.pausedUntil, l.pauses, l.stops);
-        _configure(next);
-    }
-
-    /// Sends a token to the successor that has refused the transfer during the move. Anybody may call it.
-    function handOver(address token) external {
-        if (busy || successor == address(0)) revert Closed();
-        Bridge(successor).idle(); // a deposit that is under way there would count the amount
-        _handOver(token);
-    }
-
-    /// Reverts during another call.
-    function idle() external view {
-        if (busy) revert Busy();
+        if (hash == sets || _hasWaited(digest, hash)) _configure(next);
     }
 
     /// PAUSE, by one group: no deposits and no payments for the delay and a day, so that keys can be replaced meanwhile. The group can
@@ -248,12 +206,14 @@ contract Bridge {
 
     /// Reports whether the withdrawal has ended, also if its receiver refused the payment.
     function isPaid(uint64 id) external view returns (bool) {
-        return paid[id >> 8] & (1 << (id & 255)) != 0 || _endedBefore(id);
+        return paid[id >> 8] & (1 << (id & 255)) != 0;
     }
 
-    /// After a fork that removes a move, a withdrawal can have valid orders for both contracts.
-    function _endedBefore(uint64 id) private view returns (bool) {
-        return previous != address(0) && Bridge(previous).isPaid(id);
+    /// Returns the time, the newest event that is not after `id`, and the history up to that event. Unlike a list of logs, this answer
+    /// cannot be incomplete.
+    function historyUpTo(uint64 id) external view returns (uint256, uint64, bytes32) {
+        if (id > events) id = events;
+        return (block.timestamp, id, histories[id]);
     }
 
     function _checkPayment(bytes32 digest, bytes calldata signatures) private view {
@@ -282,12 +242,12 @@ contract Bridge {
     }
 
     /// Announces an order for sets and returns false, or returns true if the order is due.
-    function _hasWaited(bytes32 digest, bytes32 hash, address to) private returns (bool) {
+    function _hasWaited(bytes32 digest, bytes32 hash) private returns (bool) {
         if (delay == 0) return true;
         uint64 due = waits[digest].until;
         if (due == 0) {
             keysAt = _beginWait(digest);
-            emit Announced(version + 1, hash, to, keysAt);
+            emit Announced(version + 1, hash, keysAt);
             return false;
         }
         if (block.timestamp < due) revert TooEarly();
@@ -317,9 +277,9 @@ contract Bridge {
         }
     }
 
-    function _end(uint64 id, bool ok) private {
-        (uint64 n, bytes32 h) = _record(abi.encode(uint256(2), id, ok, msg.sender));
-        emit Done(n, id, msg.sender, ok, h);
+    function _end(uint64 id, bool ok, address token, address to, uint256 amount) private {
+        (uint64 n, bytes32 h) = _record(abi.encode(uint256(2), id, ok, msg.sender, token, to, amount));
+        emit Done(n, id, msg.sender, ok, token, to, amount, h);
     }
 
     /// Returns a bit for each group that has signed: 1 the processor, 2 the listeners, 4 the approvers.
@@ -353,7 +313,7 @@ contract Bridge {
         ) revert BadSets();
         version++; // the roles of earlier versions no longer count
         (processor, listenerQuorum, approverQuorum, payGas) = (s.processor, s.listenerQuorum, s.approverQuorum, s.payGas);
-        (delay, keysAt) = (s.delay, 0);
+        (delay, closed, keysAt) = (s.delay, s.closed, 0);
         _grant(s.listeners, LISTENER);
         _grant(s.approvers, APPROVER);
         _grant(s.tokens, TOKEN);
@@ -362,27 +322,6 @@ contract Bridge {
             roles[version][s.tokens[i]] |= (limit == 0 || limit > NO_LIMIT ? NO_LIMIT : limit) << 8;
         }
         sets = keccak256(abi.encode(s));
-        _recordSets();
-    }
-
-    function _bequeath(Sets calldata next) private {
-        // New rounds, because the votes for the present ones name this contract.
-        Legacy memory l = Legacy(history, events, version, pausedUntil, pauses + 1, stops + 1);
-        Bridge(successor).inherit{value: address(this).balance}(l, next);
-        for (uint256 i = 0; i < next.tokens.length; i++) {
-            _handOver(next.tokens[i]);
-        }
-    }
-
-    /// A token that fails does not keep the others here.
-    function _handOver(address token) private {
-        uint256 gasFor = payGas;
-        if (gasleft() < 3 * gasFor + 60_000) revert TooLittleGas();
-        (bool ok, bytes memory held) = token.staticcall{gas: gasFor}(abi.encodeCall(IERC20.balanceOf, address(this)));
-        if (ok && held.length == 32) _callToken(token, abi.encodeWithSelector(0xa9059cbb, successor, bytes32(held)), gasFor);
-    }
-
-    function _recordSets() private {
         (uint64 id, bytes32 h) = _record(abi.encode(uint256(3), version, sets));
         emit Configured(id, version, sets, h);
     }
@@ -398,8 +337,8 @@ contract Bridge {
     /// Adds an event to the history: SHA-256(history before || id || what).
     function _record(bytes memory what) private returns (uint64 id, bytes32 h) {
         id = ++events;
-        h = sha256(abi.encodePacked(history, uint256(id), what));
-        history = h;
+        h = sha256(abi.encodePacked(histories[id - 1], uint256(id), what));
+        histories[id] = h;
     }
 
     function _digest(bytes32 what) private view returns (bytes32) {

@@ -47,9 +47,8 @@ var load = sync.OnceValue(func() compiled {
 var (
 	deposit   = Selector("deposit(bytes32,address,uint256)")
 	withdraw  = Selector("withdraw(uint64,address,address,uint256,bytes)")
-	configure = Selector(
-		"configure((address,uint16,uint16,uint32,uint32,address[],address[],address[],uint256[]),bytes)")
-	guard = Selector("guard(uint8,bytes)")
+	configure = Selector(ConfigureSignature)
+	guard     = Selector("guard(uint8,bytes)")
 )
 
 // Selector returns the first bytes of a call of the function with this signature.
@@ -70,8 +69,6 @@ func Deploy(chainID string, sets *ledger.Sets) []byte {
 type Origin struct {
 	// Version is that of the first sets, for a further bridge. Zero means 1.
 	Version uint64
-	// Predecessor is the contract that will move to this one.
-	Predecessor ethsig.Address
 	// Code creates the contract, see [ParseArtifact]. Nil means the code of this package.
 	Code []byte
 }
@@ -94,7 +91,7 @@ func DeployFrom(chainID string, o Origin, sets *ledger.Sets) []byte {
 	if o.Code == nil {
 		o.Code = load().code
 	}
-	return join(o.Code, hash[:], Uint(max(o.Version, 1)-1), Address(o.Predecessor), Uint(4*32), sets.ABI())
+	return join(o.Code, hash[:], Uint(max(o.Version, 1)-1), Uint(3*32), sets.ABI())
 }
 
 // DecodeDeploy returns the encoded arguments of a call made by [DeployFrom], false for other data.
@@ -130,18 +127,13 @@ func IsWithdraw(data []byte, id uint64) bool {
 		bytes.Equal(data[head-2*32:head], join(Uint(5*32), Uint(uint64(len(data)-head))))
 }
 
-// MoveSignature is that of the function that moves a contract to its successor.
-const MoveSignature = "move((address,uint16,uint16,uint32,uint32,address[],address[],address[],uint256[])," +
-	"address,bytes)"
+// ConfigureSignature is that of the function that replaces the sets.
+const ConfigureSignature = "configure((address,uint16,uint16,uint32,uint32,bool,address[],address[],address[]," +
+	"uint256[]),bytes)"
 
-// Configure returns the data of the call that replaces the sets, and moves the contract if the signed call has a
-// successor.
+// Configure returns the data of the call that replaces the sets.
 func Configure(o *ledger.SignedConfigureCall) []byte {
 	sets := o.Sets.ABI()
-	if !o.Successor.IsZero() {
-		return join(Selector(MoveSignature), Uint(96), Address(o.Successor), Uint(uint64(96+len(sets))), sets,
-			Uint(uint64(len(o.Signatures))), o.Signatures)
-	}
 	return join(configure, Uint(64), Uint(uint64(64+len(sets))), sets, Uint(uint64(len(o.Signatures))), o.Signatures)
 }
 
@@ -155,6 +147,9 @@ func View(name string) []byte { return Selector(name + "()") }
 
 // Paid returns the data of the call that returns the paid bits of the withdrawals from 256·word on.
 func Paid(word uint64) []byte { return join(Selector("paid(uint256)"), Uint(word)) }
+
+// HistoryUpTo returns the data of the call that returns the running hash of the events up to this one.
+func HistoryUpTo(id uint64) []byte { return join(Selector("historyUpTo(uint64)"), Uint(id)) }
 
 // Uint returns the word of 32 bytes that stands for a number.
 func Uint(v uint64) []byte { return new(big.Int).SetUint64(v).FillBytes(make([]byte, 32)) }
@@ -229,9 +224,4 @@ func (d *Domain) Configure(version uint64, sets [32]byte) [32]byte {
 // Guard returns what groups sign for an action in a round.
 func (d *Domain) Guard(action ledger.EmergencyAction, round uint64) [32]byte {
 	return d.Digest("Guard(uint8 action,uint64 round)", Uint(uint64(action)), Uint(round))
-}
-
-// Move is [Domain.Configure] for a move to a successor.
-func (d *Domain) Move(version uint64, sets [32]byte, successor ethsig.Address) [32]byte {
-	return d.Digest("Move(uint64 version,bytes32 sets,address successor)", Uint(version), sets[:], Address(successor))
 }

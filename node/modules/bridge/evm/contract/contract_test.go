@@ -36,7 +36,7 @@ func events() []ledger.Event {
 			Amount: chain.NewAmount(300),
 		},
 		{ID: 3, At: 1 << 40, Kind: ledger.KindDone, Withdrawal: 1 << 50, Paid: true},
-		{ID: 4, Kind: ledger.KindDone, Withdrawal: 2},
+		{ID: 4, Kind: ledger.KindDone, Token: ethsig.Address{3}, To: ethsig.Address{4}, Amount: chain.NewAmount(5)},
 	}
 }
 
@@ -92,7 +92,7 @@ func TestUint(t *testing.T) {
 // A notice is read as it was written, and refused with a further topic, a missing word or a number that is too large.
 func TestNotices(t *testing.T) {
 	held := Held{Withdrawal: 1, Token: ethsig.Address{2}, To: ethsig.Address{3}, Amount: chain.NewAmount(4), Until: 5}
-	announced := Announced{Version: 6, Sets: ethwire.Hash{7}, Successor: ethsig.Address{8}, Until: 9}
+	announced := Announced{Version: 6, Sets: ethwire.Hash{7}, Until: 9}
 	var got Waiting
 	for _, l := range []ethwire.Log{
 		held.Log(ethsig.Address{}), GuardedLog(ethsig.Address{}, ledger.EmergencyStop, 0), held.Log(ethsig.Address{}),

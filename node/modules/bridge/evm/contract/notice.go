@@ -13,7 +13,7 @@ import (
 // The logs that are not part of the history.
 var (
 	topicHeld      = ethwire.Hash(ethsig.Keccak256([]byte("Held(uint64,address,address,uint256,uint64)")))
-	topicAnnounced = ethwire.Hash(ethsig.Keccak256([]byte("Announced(uint64,bytes32,address,uint64)")))
+	topicAnnounced = ethwire.Hash(ethsig.Keccak256([]byte("Announced(uint64,bytes32,uint64)")))
 	topicGuarded   = ethwire.Hash(ethsig.Keccak256([]byte("Guarded(uint8,uint64)")))
 )
 
@@ -45,8 +45,6 @@ type Announced struct {
 	Version uint64 `json:"version"`
 	// Sets is their [ledger.Sets.Hash].
 	Sets ethwire.Hash `json:"sets"`
-	// Successor is the contract that gets all assets, or zero.
-	Successor ethsig.Address `json:"successor,omitzero"`
 	// Until is the end of the delay in Unix seconds, and Tx the external transaction that has begun it.
 	Until uint64       `json:"until"`
 	Tx    ethwire.Hash `json:"tx"`
@@ -54,12 +52,12 @@ type Announced struct {
 
 // Log returns the notice of the signed call, without its transaction.
 func (a *Announced) Log(contract ethsig.Address) ethwire.Log {
-	return notice(contract, topicAnnounced, a.Version, a.Sets[:], Address(a.Successor), Uint(a.Until))
+	return notice(contract, topicAnnounced, a.Version, a.Sets[:], Uint(a.Until))
 }
 
 // Is reports whether a is the announcement of a signed call. The signed call may be nil.
 func (a *Announced) Is(o *ledger.SignedConfigureCall) bool {
-	return o != nil && a.Version == o.Version && a.Sets == o.Sets.Hash() && a.Successor == o.Successor
+	return o != nil && a.Version == o.Version && a.Sets == o.Sets.Hash()
 }
 
 // GuardedLog returns the notice of an action.
@@ -97,8 +95,8 @@ func (w *Waiting) Apply(l *ethwire.Log) error {
 		in = logWords(l, 2, 4)
 		w.Payments = append(w.Payments, Held{in.Uint(1), in.Address(2), in.Address(3), in.Amount(4), in.Uint(5), tx})
 	case topicAnnounced:
-		in = logWords(l, 2, 3)
-		w.Sets = append(w.Sets, Announced{in.Uint(1), in.Word(2), in.Address(3), in.Uint(4), tx})
+		in = logWords(l, 2, 2)
+		w.Sets = append(w.Sets, Announced{in.Uint(1), in.Word(2), in.Uint(3), tx})
 	default: // topicGuarded
 		in = logWords(l, 2, 1)
 		if in.Uint(1) == uint64(ledger.EmergencyStop) {

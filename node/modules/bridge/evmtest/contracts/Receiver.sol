@@ -25,6 +25,14 @@ contract Receiver {
         require(ok, string(answer));
     }
 
+    /// Makes a call once for each wei that arrives.
+    function repeat(address to, bytes calldata what) external payable {
+        for (uint256 i = 0; i < msg.value; i++) {
+            (bool ok,) = to.call{value: 1}(what);
+            require(ok);
+        }
+    }
+
     function tokensReceived() external {
         _receive();
     }

@@ -1,0 +1,105 @@
+package bridge
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+)
+
+// withProvider runs f with a provider that replaces the results of one method.
+func (w *world) withProvider(method string, result func(params string) any, f func()) {
+	server := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		var body bytes.Buffer
+		var q struct {
+			ID, Params json.RawMessage
+			Method     string
+		}
+		if json.NewDecoder(io.TeeReader(r.Body, &body)).Decode(&q) == nil && q.Method == method {
+			if v := result(string(q.Params)); v != nil {
+				_ = json.NewEncoder(out).Encode(map[string]any{"id": q.ID, "result": v}) // the client reports it
+				return
+			}
+		}
+		r.Body = io.NopCloser(&body)
+		w.external.ServeHTTP(out, r)
+	}))
+	defer server.Close()
+	defer func(honest string) { w.url = honest }(w.url)
+	w.url = server.URL
+	f()
+}
+
+// stepOnce has a new process do a step of each of its loops, which may fail.
+func (w *world) stepOnce(role string, key *ethsig.PrivateKey) {
+	for _, l := range w.roles(role, key).loops {
+		_ = w.step(l)
+	}
+}
+
+// workWithEmptyAnswers gives the listeners and approvers providers whose answers to a method are empty.
+func (w *world) workWithEmptyAnswers(method string) {
+	empty := map[string]any{"eth_getLogs": []any{}, "eth_call": "0x"}[method]
+	w.withProvider(method, func(string) any { return empty }, func() {
+		for i := range listeners {
+			w.stepOnce("listener", w.listeners[i])
+			w.stepOnce("approver", w.approvers[i])
+		}
+	})
+}
+
+func TestEmptyAnswersDecideNothing(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.depositFor(0, w.user, 5)
+	before := w.submitted
+	w.workWithEmptyAnswers("eth_getLogs")
+	w.must(w.user, ethWithdrawal(w.user, 500))
+	w.workWithEmptyAnswers("eth_call")
+	if n := w.submitted - before - 1; n != 0 {
+		t.Errorf("the roles have sent %d messages", n)
+	}
+	w.submit()
+	w.withProvider("eth_getLogs", func(string) any { return []any{} }, func() {
+		if waiting, err := w.client(nil).Waiting(t.Context()); !errors.Is(err, evm.ErrNoLog) {
+			t.Errorf("a held payment: %+v, %v", waiting, err)
+		}
+	})
+}
+
+// approveInATrickle runs an approver for which the chain's newest event is never final. It returns the approvals of a
+// user's withdrawal, and of a later withdrawal of an invented credit.
+func (w *world) approveInATrickle() (honest, invented int) {
+	w.Helper()
+	w.depositFor(0, w.user, 100)
+	w.settle()
+	w.must(w.user, ethWithdrawal(w.user, 10))
+	w.finality = "20"
+	strict := w.role("approver", w.approvers[0])
+	w.finality = ""
+	for range 8 {
+		w.depositFor(1, w.user, 1)
+		for _, k := range w.listeners {
+			w.try(w.role("listener", k))
+		}
+		w.try(strict)
+	}
+	thief := testKey(w.T, 70)
+	w.inventFor(thief, 50)
+	w.must(thief, ethWithdrawal(thief, 50))
+	w.try(strict)
+	open, err := w.st.Withdrawals(testBridge, 0, 2)
+	w.check(err)
+	return len(open[0].Approvals), len(open[1].Approvals)
+}
+
+func TestStricterFinality(t *testing.T) {
+	if honest, invented := newWorld(t).approveInATrickle(); honest != 1 || invented != 0 {
+		t.Errorf("the user has %d approvals, and the thief %d", honest, invented)
+	}
+}
