@@ -1,0 +1,264 @@
+package evmtest
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math/big"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+)
+
+// A provider confirms an invented deposit. It can be nobody's backup, and it deceives only its own approver (B6, B25).
+func TestLyingProvider(t *testing.T) {
+	r := newRaid(t, startNode(t, Current), 1)
+	r.play(func() {
+		launch.Kill(r.approvers...)
+		r.invent(100)
+		r.withdraw(stranger, fresh, 100)
+		b := r.bridge()
+		liar := r.provider(func(request string) any {
+			if !strings.Contains(request, fmt.Sprintf("%x", contract.HistoryUpTo(b.Events))) {
+				return nil
+			}
+			return ethwire.Data(slices.Concat(contract.Uint(0), contract.Uint(b.Events), b.History[:]))
+		})
+		r.link(r.approvers[:1], "latest", r.node.URL, liar)
+		r.fails("one URL", "config", "check", "--config", r.approvers[0].Config)
+		r.link(r.approvers[:1], "latest", liar)
+		r.start(r.honest, r.approvers[0])
+		r.awaitText(r.processors[0], "/v1/bridges/eth/withdrawals/1", `"approvals":1`)
+		r.start(r.honest, r.approvers[1:]...)
+		r.until("the bridge stops", func() bool { return r.bridge().Stopped })
+
+		plan := r.plan(gas)
+		differ := evm.ErrProvidersDiffer.Error()
+		r.fails(differ, r.command("audit", "--rpc", liar)...)
+		r.fails(differ, r.command("resolve", "--rpc", liar, "--plan", plan, "--key", keyFile(r.listener))...)
+		r.decide(plan, 0)
+		r.start(r.honest, r.listener)
+		r.await(1, api.WithdrawalReturned)
+		r.decide(plan, 1)
+		r.run(r.command("audit", "--rpc", r.node.URL)...)
+		if stolen := r.balance(ether, fresh); stolen != "0" || r.bridge().Stopped {
+			t.Errorf("the thief has %s: %+v", stolen, r.bridge())
+		}
+	})
+}
+
+// Providers without logs delay a deposit, and cause neither a dispute nor a pause (B20).
+func TestEmptyLogs(t *testing.T) {
+	r := newRaid(t, startNode(t, Current), 1)
+	var empty atomic.Bool
+	voters := append([]*launch.Node{r.listener}, r.approvers...)
+	r.link(voters, "latest", r.provider(func(request string) any {
+		if empty.Load() && strings.Contains(request, "eth_getLogs") {
+			return []any{}
+		}
+		return nil
+	}))
+	r.play(func() {
+		height := r.status(r.processors[0]).Height
+		empty.Store(true)
+		r.payIn(user, 5)
+		for _, n := range voters {
+			r.awaitMetric(n, "rpc_errors_total", `\d\d+`)
+		}
+		if r.status(r.processors[0]).Height != height {
+			t.Errorf("the roles have voted: %+v", r.bridge())
+		}
+		empty.Store(false)
+		r.awaitBalance(user, 1005)
+		r.withdraw(user, fresh, 10)
+		r.await(1, api.WithdrawalPaid)
+	})
+}
+
+// Stolen keys pay below the limit, under the number of an open withdrawal and under a future one (B24).
+func TestTheftBelowTheLimit(t *testing.T) {
+	r := newRaid(t, startNode(t, Current), 1, "--delay", "2s")
+	r.play(func() {
+		r.submitter.Kill()
+		r.withdraw(user, user.Address(), 50)
+		r.steal(1, 50)
+		r.steal(3, 20)
+		r.await(1, api.WithdrawalReturned)
+		r.awaitMetric(r.listener, "unordered_payments", "2")
+		r.awaitMetric(r.listener, "surplus", "-70")
+		r.fails("70 are missing", r.command("audit")...)
+		if out := r.run("bridge", "status", "--api", r.processors[0].URL); !bytes.Contains(out, []byte("bridge direct")) {
+			t.Errorf("the status is %s", out)
+		}
+
+		r.start(r.honest, r.submitter)
+		r.replacePayers()
+		r.decide(r.plan(gas), 0)
+		r.payIn(gas, 70)
+		r.until("the bridge continues", func() bool { return !r.bridge().Stopped })
+		for _, id := range []int{2, 4} {
+			r.withdraw(user, user.Address(), 10)
+			r.await(id, api.WithdrawalPaid)
+		}
+		r.awaitBalance(user, 980)
+		r.awaitMetric(r.listener, "surplus", "0")
+		r.run(r.command("audit")...)
+	})
+}
+
+// The chain is restored without a paid withdrawal, and gives its number to the next one (B24).
+func TestRestoreWithoutAPayment(t *testing.T) {
+	r := newRaid(t, startNode(t, Current), 1)
+	r.play(func() {
+		node, backup := r.processors[0], filepath.Join(t.TempDir(), "backup")
+		node.Kill()
+		r.check(exec.CommandContext(t.Context(), "cp", "-a", node.Dir, backup).Run())
+		r.start(r.honest, node)
+		r.awaitBalance(user, 1000)
+		r.withdraw(user, fresh, 5)
+		r.await(1, api.WithdrawalPaid)
+
+		launch.Kill(r.all...)
+		for _, n := range r.all {
+			r.check(os.RemoveAll(n.Data))
+		}
+		r.check(errors.Join(os.RemoveAll(node.Dir), os.Rename(backup, node.Dir)))
+		r.start(r.honest, node)
+		r.awaitBalance(user, 1000)
+		r.withdraw(user, fresh, 10)
+		r.withdraw(user, fresh, 20)
+		r.fails("withdrawal 1 has paid 5 wei", r.command("audit")...)
+		r.start(r.honest, r.all[1:]...)
+		r.await(1, api.WithdrawalReturned)
+		r.decide(r.plan(user), 0)
+		r.await(2, api.WithdrawalPaid)
+		r.awaitBalance(user, 975)
+		r.run(r.command("audit")...)
+	})
+}
+
+// Two users have received invented Ether. Each keeps what it has deposited (B22).
+func TestInnocentHolders(t *testing.T) {
+	r := newRaid(t, startNode(t, Current), 1)
+	other := devchain.Key(2)
+	r.play(func() {
+		r.credit(other, 100)
+		launch.Kill(r.approvers...)
+		r.invent(4000)
+		for _, to := range []chain.PublicKey{accountOf(user), accountOf(other)} {
+			gift := client.Transfer{To: to[:], Asset: "ETH", Amount: "2000"}
+			_, err := r.api.NewSender(stranger).Transfer(t.Context(), gift)
+			r.check(err)
+		}
+		r.decide(r.plan(gas), 0)
+		r.awaitBalance(user, 1000)
+		r.awaitBalance(other, 100)
+		r.run(r.command("audit", "--blocks")...)
+	})
+}
+
+// After an invalid block each role still reports what a thief does in the contract, also after a restart (B14).
+func TestRolesOutlastAnInvalidBlock(t *testing.T) {
+	r := newRaid(t, startNode(t, Current), 1)
+	r.play(func() {
+		r.start(r.hacked, r.processors...)
+		r.awaitBalance(user, 1000)
+		own := accountOf(stranger)
+		_, err := r.api.NewSender(stranger).Transfer(t.Context(), client.Transfer{To: own[:], Asset: "ETH", Amount: "5"})
+		r.check(err)
+		roles := []*launch.Node{r.listener, r.approvers[0], r.submitter}
+		for _, n := range roles {
+			r.until(n.ID+" refuses the block", func() bool {
+				return strings.Contains(launch.Tail(n.Log, 1000), "stays up for its alarms")
+			})
+		}
+		r.start(r.honest, r.submitter)
+		r.steal(1, 60)
+		r.steal(2, 900)
+		for _, n := range roles {
+			r.awaitMetric(n, "held_seconds", `[1-9]\d*`)
+			r.awaitMetric(n, "surplus", "-60")
+			r.awaitMetric(n, "unordered_payments", "1")
+		}
+	})
+}
+
+// A stranger fills one block with more deposits than an answer of a provider can have (B11).
+func TestFullBlock(t *testing.T) {
+	const txs, each = 40, 300
+	r := newRaid(t, startNodeWith(t, Current, 700_000_000, nil), 1)
+	create, _ := compiled(receiverArtifact)
+	flooder := ethsig.Address(r.send(gas, nil, 0, 10_000_000, create).ContractAddress)
+	call := contract.Deposit(accountOf(stranger), ether, chain.NewAmount(1))
+	data := slices.Concat(contract.Selector("repeat(address,bytes)"), contract.Address(r.domain.Contract),
+		contract.Uint(64), contract.Uint(uint64(len(call))), call)
+	r.mining(100*time.Millisecond, func() { r.steal(1, 500) }) // held, so that the list of what waits has to pass the block
+	for nonce := range uint64(txs) {
+		tx := ethwire.Tx{
+			ChainID: devchain.ChainID, Nonce: nonce, Tip: 1e9, MaxFee: 50e9, Gas: 16_000_000, To: &flooder,
+			Value: big.NewInt(each), Data: data,
+		}
+		raw, _ := tx.Sign(devchain.Key(2))
+		r.check(request(t, r.node.URL, new(ethwire.Hash), "eth_sendRawTransaction", ethwire.Data(raw)))
+	}
+	r.node.Mine()
+	if held := r.balance(ether, r.domain.Contract); held != strconv.Itoa(txs*each) {
+		t.Fatalf("the block has %s deposits", held)
+	}
+	r.all = []*launch.Node{r.processors[0], r.listener}
+	r.play(func() {
+		r.awaitBalance(stranger, txs*each)
+		r.run(r.command("audit")...)
+		r.run("bridge", "waiting", "--genesis", r.genesis, "--rpc", r.node.URL)
+	})
+}
+
+// The approvers wait for 20 confirmations, the listener for none, and a stranger deposits in every block (B11).
+func TestTrickleOfDeposits(t *testing.T) {
+	r := newRaid(t, startNode(t, Current), 1)
+	r.link(r.approvers, "20", r.node.URL)
+	r.start(r.honest, r.all...)
+	r.send(user, &r.domain.Contract, 10, 600_000, contract.Deposit(accountOf(user), ether, chain.NewAmount(10)))
+	r.awaitBalance(user, 10)
+	r.withdraw(user, fresh, 10)
+	var dripped uint64
+	r.until("the user is paid", func() bool {
+		r.send(stranger, &r.domain.Contract, 1, 600_000, contract.Deposit(accountOf(stranger), ether, chain.NewAmount(1)))
+		dripped++
+		r.awaitBalance(stranger, dripped)
+		return r.balance(ether, fresh) == "10"
+	})
+}
+
+// A withdrawal to a receiver that burns its gas costs the fee, and no bridge lacks a fee by default (B19).
+func TestBurntGasCostsTheFee(t *testing.T) {
+	r := newRaid(t, startNode(t, Current), 1, "--min-withdraw", "ETH=10", "--fee", "ETH=7")
+	deploy := []string{
+		"bridge", "deploy", "--dir", filepath.Dir(r.genesis), "--name", "free", "--rpc", r.node.URL,
+		"--key", writeKey(t, gas), "--asset", "FREE=native", "--min-withdraw", "FREE=10",
+	}
+	r.fails("--fee has no amount", deploy...)
+	r.fails("--limit has no amount", append(deploy, "--fee", "FREE=none")...)
+	r.play(func() {
+		r.withdraw(user, ethsig.Address{19: 9}, 50) // a precompile that fails without input
+		r.await(1, api.WithdrawalReturned)
+		r.awaitBalance(user, 993)
+		r.awaitBalance(r.key(r.submitter), 7)
+	})
+}
