@@ -4,6 +4,25 @@ groups:
   - name: baton-bridge
     rules:
       # Funds may be at risk: somebody has to look now.
+      - alert: BatonBridgeUnorderedPayment
+        expr: max by (job, bridge) (baton_bridge_unordered_payments) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The contract of {{ $labels.bridge }} has made a payment that the chain did not order"
+          description: "Run `baton bridge direct pause` and `baton bridge direct stop`: BRIDGE.md, Stop a theft."
+      - alert: BatonBridgeShortfall
+        expr: min by (job, bridge, asset) (baton_bridge_surplus) < 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The contract of {{ $labels.bridge }} holds less than it owes"
+          description: "`baton bridge audit` names the loss. After a theft, run `baton bridge direct pause`."
+      - alert: BatonBridgeResolved
+        expr: max by (job, bridge) (changes(baton_bridge_resolutions[6h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Two groups have decided a resolution of {{ $labels.bridge }}"
+          description: "Unless it is yours, keys are stolen: run `baton bridge direct pause`."
       - alert: BatonBridgePaymentHeld
         expr: max by (job, bridge) (baton_bridge_held_seconds) > 0
         labels: {severity: critical}
@@ -30,7 +49,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The contract of {{ $labels.bridge }} has a version of the keys that the chain does not have"
-          description: "Payments or the next rotation fail. BRIDGE.md has the repair, under Limit a theft."
+          description: "Payments or the next rotation fail. BRIDGE.md has the steps, under Repair keys that differ."
       - alert: BatonBridgeDiverged
         expr: baton_bridge_diverged == 1
         for: 1m
@@ -43,7 +62,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The assets of {{ $labels.bridge }} do not move"
-          description: "Run `baton bridge resolve`, and cover the loss that it reports."
+          description: "`baton bridge status` shows why: BRIDGE.md, End the stop of a bridge."
       - alert: BatonBridgeListenerOutvoted
         expr: max by (job, bridge, listener) (changes(baton_bridge_listener_outvoted[6h])) > 0
         labels: {severity: critical}

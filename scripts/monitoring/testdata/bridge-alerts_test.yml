@@ -3,6 +3,45 @@ rule_files: [../bridge-alerts.yml]
 tests:
   - interval: 1m
     input_series:
+      - series: 'baton_bridge_unordered_payments{job="baton", instance="a", bridge="eth"}'
+        values: '0x9 1x20'
+    alert_rule_test:
+      - {alertname: BatonBridgeUnorderedPayment, eval_time: 5m}
+      - alertname: BatonBridgeUnorderedPayment
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, severity: critical}
+            exp_annotations:
+              summary: "The contract of eth has made a payment that the chain did not order"
+              description: "Run `baton bridge direct pause` and `baton bridge direct stop`: BRIDGE.md, Stop a theft."
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_surplus{job="baton", instance="a", bridge="eth", asset="ETH"}'
+        values: '0x9 -5x20'
+    alert_rule_test:
+      - {alertname: BatonBridgeShortfall, eval_time: 5m}
+      - alertname: BatonBridgeShortfall
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, asset: ETH, severity: critical}
+            exp_annotations:
+              summary: "The contract of eth holds less than it owes"
+              description: "`baton bridge audit` names the loss. After a theft, run `baton bridge direct pause`."
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_resolutions{job="baton", instance="a", bridge="eth"}'
+        values: '0x9 1x20'
+    alert_rule_test:
+      - {alertname: BatonBridgeResolved, eval_time: 5m}
+      - alertname: BatonBridgeResolved
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, severity: critical}
+            exp_annotations:
+              summary: "Two groups have decided a resolution of eth"
+              description: "Unless it is yours, keys are stolen: run `baton bridge direct pause`."
+  - interval: 1m
+    input_series:
       - series: 'baton_bridge_held_seconds{job="baton", instance="a", bridge="eth"}'
         values: '0x9 3600x20'
     alert_rule_test:
@@ -54,7 +93,7 @@ tests:
           - exp_labels: {job: baton, bridge: eth, severity: critical}
             exp_annotations:
               summary: "The contract of eth has a version of the keys that the chain does not have"
-              description: "Payments or the next rotation fail. BRIDGE.md has the repair, under Limit a theft."
+              description: "Payments or the next rotation fail. BRIDGE.md has the steps, under Repair keys that differ."
   - interval: 1m
     input_series:
       - series: 'baton_bridge_diverged{job="baton", instance="a", bridge="eth"}'
@@ -80,7 +119,7 @@ tests:
           - exp_labels: {job: baton, bridge: eth, severity: critical}
             exp_annotations:
               summary: "The assets of eth do not move"
-              description: "Run `baton bridge resolve`, and cover the loss that it reports."
+              description: "`baton bridge status` shows why: BRIDGE.md, End the stop of a bridge."
   - interval: 1m
     input_series:
       - series: 'baton_bridge_listener_outvoted{job="baton", instance="a", bridge="eth", listener="0x01"}'
