@@ -29,11 +29,6 @@ func (h Host) Walk(prefix []byte, fn func(key string, value []byte) bool) error 
 	return h.ctx.overlay.walk(prefix, codec.PrefixEnd(prefix), fn)
 }
 
-// WalkBack is Walk in the opposite order.
-func (h Host) WalkBack(prefix []byte, fn func(key string, value []byte) bool) error {
-	return h.ctx.overlay.walkBack(prefix, codec.PrefixEnd(prefix), fn)
-}
-
 // Fail records that the state is malformed, so that the block cannot be executed. It returns err.
 func (h Host) Fail(err error) error { return h.ctx.overlay.fail(err) }
 
@@ -86,15 +81,6 @@ func (h Host) Mint(to PublicKey, asset string, amount Amount) error {
 // Burn is [Context.Burn] without the checks of modules.
 func (h Host) Burn(from PublicKey, asset string, amount Amount) error {
 	return h.ctx.burn(from, asset, amount)
-}
-
-// Balance returns an account's balance of an asset.
-func (h Host) Balance(of PublicKey, asset string) (Amount, error) {
-	cell, err := h.ctx.overlay.account(of)
-	if err != nil {
-		return Amount{}, err
-	}
-	return cell.account.balance(asset), nil
 }
 
 // CheckFunds returns [ErrInsufficientFunds] unless an account holds an amount.

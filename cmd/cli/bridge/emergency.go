@@ -211,8 +211,7 @@ func newBridgeGuardCmd(p *command.Program, action ledger.EmergencyAction) *cobra
 			if err != nil {
 				return fmt.Errorf("read the contract's round: %w", err)
 			}
-			m := ledger.EmergencyMessage{Bridge: own.Name, Action: action, Round: state.Round(action)}
-			m.Signature = key.Sign(own.EmergencyDigest(g.ChainID, action, m.Round))
+			m := own.EmergencyVote(g.ChainID, action, state.Round(action), key)
 			return vote(cmd, &tx, m, ledger.EventEmergency)
 		},
 	}
@@ -334,11 +333,11 @@ func (d *directFlags) run(cmd *cobra.Command, p *command.Program, what string) e
 // printRotation prints the effect of a signed call for keys. With a wrong file, a signed call to take keys back only
 // announces further ones, and those of a thief still wait.
 func printRotation(ctx context.Context, cmd *cobra.Command, external *evm.Client, o *ledger.SignedConfigureCall) error {
-	version, err := external.Version(ctx)
+	keys, err := external.Keys(ctx)
 	if err != nil {
 		return fmt.Errorf("read the version of the contract's keys: %w", err)
 	}
-	if version < o.Version {
+	if keys.Version < o.Version {
 		return output.Text(cmd, "NOTHING IS TAKEN BACK: these are not the contract's present keys, so they are only "+
 			"announced.\nThe same command installs them after the delay.\n")
 	}
@@ -381,10 +380,11 @@ func (d *directFlags) order(ctx context.Context, external *evm.Client, g *chain.
 	if m.Change != nil {
 		return nil, errors.New("--sets has a change, which the chain has to make first: use `bridge rotate`")
 	}
-	if m.Version, err = external.Version(ctx); err != nil {
+	keys, err := external.Keys(ctx)
+	if err != nil {
 		return nil, err
 	}
-	m.Version++
+	m.Version = keys.Version + 1
 	return &directOrder{digest: m.Digest(g.ChainID, b), configure: m.Call(b)}, nil
 }
 

@@ -6,11 +6,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/big"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // NodeAudit is the audit of one node.
@@ -88,25 +90,14 @@ func (n *auditedNode) sumBlocks(ctx context.Context) error {
 	for _, a := range n.audit.Assets {
 		sums[a.Asset] = new(big.Int)
 	}
-	if last := n.audit.count.EventsHeight; last > 0 {
-		var previous block.Hash
-		for events, err := range n.client.AppEvents(ctx, 1, client.AppFilter{}) {
-			if err != nil {
-				return fmt.Errorf("read blocks: %w", err)
-			}
-			if events.PreviousHash != previous {
-				return fmt.Errorf("events before block %d are missing", events.Height)
-			}
-			previous = events.Hash()
-			if err := addMovements(sums, events); err != nil {
-				return err
-			}
-			if events.Height >= last {
-				break
-			}
+	if err := n.audit.eachMovement(ctx, n.client, 1, func(m *chain.Movement) {
+		switch sum := sums[m.Asset]; {
+		case m.From == nil:
+			add(sum, m.Amount)
+		case m.To == nil:
+			sum.Sub(sum, m.Amount.Big())
 		}
-	}
-	if err := ctx.Err(); err != nil {
+	}); err != nil {
 		return fmt.Errorf("read blocks: %w", err)
 	}
 	for i := range n.audit.Assets {
@@ -117,23 +108,32 @@ func (n *auditedNode) sumBlocks(ctx context.Context) error {
 	return nil
 }
 
-func addMovements(sums map[string]*big.Int, events *client.BlockEvents) error {
-	for i := range events.Events {
-		e := &events.Events[i]
-		if e.Type != chain.EventMint && e.Type != chain.EventBurn {
-			continue
+// eachMovement calls fn for each change of balances in the bridge's assets, from a block to the audited one.
+func (a *Audit) eachMovement(ctx context.Context, node Accounts, from block.Height, fn func(*chain.Movement)) error {
+	if a.count.EventsHeight < from {
+		return nil
+	}
+	var previous block.Hash
+	for events, err := range node.AppEvents(ctx, from, client.AppFilter{}) {
+		if err != nil {
+			return err
 		}
-		var m chain.Movement
-		if err := json.Unmarshal(e.Fields, &m); err != nil {
-			return fmt.Errorf("block %d: %w", events.Height, err)
+		if known := from == 1 || previous != (block.Hash{}); known && events.PreviousHash != previous {
+			return fmt.Errorf("events before block %d are missing", events.Height)
 		}
-		amount := m.Amount.Big()
-		if e.Type == chain.EventBurn {
-			amount.Neg(amount)
+		previous = events.Hash()
+		for _, e := range events.Events {
+			var m chain.Movement
+			if chain.IsMovement(e.Type) && json.Unmarshal(e.Fields, &m) != nil {
+				return fmt.Errorf("block %d has a malformed event", events.Height)
+			}
+			if slices.ContainsFunc(a.config.Assets, func(x ledger.Asset) bool { return x.Asset == m.Asset }) {
+				fn(&m)
+			}
 		}
-		if sum := sums[m.Asset]; sum != nil {
-			sum.Add(sum, amount)
+		if events.Height >= a.count.EventsHeight {
+			break
 		}
 	}
-	return nil
+	return ctx.Err()
 }

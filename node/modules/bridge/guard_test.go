@@ -69,7 +69,7 @@ func (w *world) voteTo(action ledger.EmergencyAction, keys ...*ethsig.PrivateKey
 		w.Fatal(err)
 	}
 	for _, k := range keys {
-		w.must(k, w.st.EmergencyVote(w.bridge(), action, g.Round(action), k))
+		w.must(k, w.bridge().EmergencyVote(testChain, action, g.Round(action), k))
 	}
 }
 
@@ -154,7 +154,7 @@ func TestForeignOrders(t *testing.T) {
 func (w *world) rotateDirectly(approvers ...*ethsig.PrivateKey) {
 	w.Helper()
 	c := w.client(devchain.Key(0))
-	version, err := c.Version(w.Context())
+	keys, err := c.Keys(w.Context())
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -164,7 +164,8 @@ func (w *world) rotateDirectly(approvers ...*ethsig.PrivateKey) {
 		next.Approvers.PublicKeys = append(next.Approvers.PublicKeys, chain.EVMAccount(k.Address()))
 	}
 	m := ledger.RotateMessage{
-		Version: version + 1, Processor: next.Processor.Bridge, Listeners: next.Listeners, Approvers: next.Approvers,
+		Version: keys.Version + 1, Processor: next.Processor.Bridge,
+		Listeners: next.Listeners, Approvers: next.Approvers,
 	}
 	o := m.Call(ledger.Bridges(&next).Bridge(testBridge))
 	digest := m.Digest(testChain, ledger.Bridges(&next).Bridge(testBridge))

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/ed25519"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -48,7 +47,7 @@ func (a *Audit) Propose(ctx context.Context, node Accounts, loss chain.PublicKey
 		if err := p.readWithdrawals(ctx, d); err != nil {
 			return nil, fmt.Errorf("read open withdrawals: %w", err)
 		}
-		if err := p.readTransfers(ctx, d.OnChain[0].Height); err != nil {
+		if err := a.eachMovement(ctx, node, d.OnChain[0].Height, p.noteTransfer); err != nil {
 			untraced = fmt.Errorf("%w: %w", ErrNotTraced, err)
 		}
 		if err := p.traceCredits(ctx, d); err != nil {
@@ -151,30 +150,12 @@ func (p *proposal) readWithdrawals(ctx context.Context, d *Divergence) error {
 	}
 }
 
-// readTransfers notes the transfers and fees in the bridge's assets, from a height on.
-func (p *proposal) readTransfers(ctx context.Context, from block.Height) error {
-	last := p.audit.count.EventsHeight
-	if last < from {
-		return nil
+// noteTransfer notes a transfer or a fee.
+func (p *proposal) noteTransfer(m *chain.Movement) {
+	if m.From != nil && m.To != nil {
+		h := p.holder(*m.From, m.Asset)
+		h.transfers = append(h.transfers, &claim{p.holder(*m.To, m.Asset), m.Amount.Big()})
 	}
-	for events, err := range p.node.AppEvents(ctx, from, client.AppFilter{}) {
-		if err != nil {
-			return err
-		}
-		for i := range events.Events {
-			e := &events.Events[i]
-			var m chain.Movement
-			if chain.IsMovement(e.Type) && json.Unmarshal(e.Fields, &m) == nil && m.From != nil && m.To != nil &&
-				p.books.Missing[m.Asset] != nil {
-				h := p.holder(*m.From, m.Asset)
-				h.transfers = append(h.transfers, &claim{p.holder(*m.To, m.Asset), m.Amount.Big()})
-			}
-		}
-		if events.Height >= last {
-			break
-		}
-	}
-	return ctx.Err()
 }
 
 // traceCredits follows the credits of the undone events to the accounts that have them now.

@@ -61,7 +61,6 @@ type External interface {
 	Waiting(ctx context.Context) (contract.Waiting, error)
 	Keys(ctx context.Context) (evm.Keys, error)
 	Guard(ctx context.Context, o *ledger.SignedEmergencyCall) (tx string, err error)
-	Version(ctx context.Context) (uint64, error)
 	Check(ctx context.Context, b *ledger.Bridge, sets ledger.Sets) error
 	Balance(ctx context.Context, token, owner ethsig.Address) (chain.Amount, error)
 }

@@ -46,7 +46,7 @@ type siege struct {
 	proposed keyring                       // of the newest vote for new keys
 	made     uint64                        // the number of new keys
 	burgled  bool                          // the keys have to be replaced
-	spare    uint64                        // unordered payments that forks have removed, perhaps after they were covered
+	spare    uint64                        // unordered payments that forks have removed, perhaps after a cover
 
 	happened map[string]int // see effects
 }
@@ -211,7 +211,7 @@ func (s *siege) replaceKey() {
 func (s *siege) guard(action ledger.EmergencyAction) {
 	g := s.guardState()
 	for _, k := range s.groups(action.Groups()) {
-		s.attempt(k, s.st.EmergencyVote(s.bridge(), action, g.Round(action), k))
+		s.attempt(k, s.bridge().EmergencyVote(testChain, action, g.Round(action), k))
 	}
 }
 

@@ -114,12 +114,12 @@ func (s *submitter) configure(ctx context.Context, b *ledger.Bridge, st *ledger.
 	if order, err := st.ConfigureCall(b); err != nil || order == nil {
 		return false, err
 	}
-	version, err := s.link.External.Version(ctx)
+	keys, err := s.link.External.Keys(ctx)
 	if err != nil {
 		return true, fmt.Errorf("read the version of the contract's keys: %w", err)
 	}
 	next := *b
-	next.Version = max(b.Version, version) // the listeners may not have attested it yet
+	next.Version = max(b.Version, keys.Version) // the listeners may not have attested it yet
 	order, err := st.ConfigureCall(&next)
 	if err != nil || order == nil {
 		return false, err

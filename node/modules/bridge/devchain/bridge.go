@@ -228,8 +228,8 @@ func (b *bridge) configureTo(s ledger.Sets, failed bool) (func() ethwire.Log, er
 	}, nil
 }
 
-func (b *bridge) domain() *contract.Domain {
-	return &contract.Domain{ChainID: ChainID, Contract: b.address, ChainHash: b.chainHash}
+func (b *bridge) domain() *ledger.Domain {
+	return &ledger.Domain{ChainID: ChainID, Contract: b.address, ChainHash: b.chainHash}
 }
 
 func (b *bridge) record(e ledger.Event) ethwire.Log {

@@ -241,21 +241,14 @@ func (p *provider) final(ctx context.Context, f finality) (uint64, error) {
 	return n - min(n, f.confirmations), err
 }
 
-// ChainID returns the number of the external chain that the first working provider serves.
+// ChainID returns the number of the external chain that the first provider serves. A [Client] checks the others.
 func ChainID(ctx context.Context, urls []string) (uint64, error) {
 	c, err := New(Config{URLs: urls, ChainID: 1})
 	if err != nil {
 		return 0, err
 	}
 	defer c.Close()
-	var errs []error
-	for _, p := range c.providers {
-		var id ethwire.Quantity
-		if err := p.request(ctx, &id, "eth_chainId", nil); err != nil {
-			errs = append(errs, err)
-			continue
-		}
-		return uint64(id), nil
-	}
-	return 0, errors.Join(errs...)
+	var id ethwire.Quantity
+	err = c.providers[0].call(ctx, &id, "eth_chainId")
+	return uint64(id), err
 }

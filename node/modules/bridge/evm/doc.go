@@ -5,8 +5,8 @@
 // A [Client] stores nothing that matters: a new one behaves the same. It can therefore be stopped at any moment.
 //
 //   - [Client.Events] returns final events without a gap, in the order of their ids.
-//   - [Client.Pay] costs gas a second time only in rare cases, and never pays twice: the contract pays each withdrawal
-//     once.
+//   - [Client.Relay] costs gas a second time only in rare cases, and never pays twice: the contract pays each
+//     withdrawal once.
 //
 // # Providers
 //

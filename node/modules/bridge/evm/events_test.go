@@ -342,8 +342,8 @@ func TestProviderReconnects(t *testing.T) {
 	}))
 	defer server.Close()
 	c := w.client(evm.Config{URLs: []string{server.URL}})
-	_, before := c.Version(t.Context())
-	if _, err := c.Version(t.Context()); before == nil || err != nil {
+	_, before := c.Keys(t.Context())
+	if _, err := c.Keys(t.Context()); before == nil || err != nil {
 		t.Errorf("first %v, then %v", before, err)
 	}
 }

@@ -93,7 +93,7 @@ func (c *Client) Keys(ctx context.Context) (k Keys, err error) {
 	return k, err
 }
 
-// Guard sends a signed call to pause, resume or stop. Repeat it as [Client.Pay], until the contract has another round.
+// Guard sends a signed call to pause, resume or stop. Repeat it as [Client.Relay], until the round has passed.
 func (c *Client) Guard(ctx context.Context, o *ledger.SignedEmergencyCall) (tx string, err error) {
 	return text(c.post(ctx, task{o.Action.String(), o.Round}, &c.config.Contract, nil, contract.Guard(o)))
 }

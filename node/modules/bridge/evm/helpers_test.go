@@ -127,7 +127,7 @@ func (w *world) deposit(n int) {
 
 // order returns a signed payment of 1 wei.
 func (w *world) order(id uint64, to ethsig.Address) *ledger.SignedPaymentCall {
-	d := contract.Domain{ChainID: devchain.ChainID, Contract: w.contract, ChainHash: contract.ChainHash("demo")}
+	d := ledger.Domain{ChainID: devchain.ChainID, Contract: w.contract, ChainHash: contract.ChainHash("demo")}
 	o := &ledger.SignedPaymentCall{Withdrawal: ledger.Withdrawal{ID: id, To: to, Amount: chain.NewAmount(1)}}
 	digest := d.Withdraw(o.ID, o.Token, o.To, o.Amount)
 	signers := []*ethsig.PrivateKey{devchain.Key(approver1Key), devchain.Key(approver2Key)}

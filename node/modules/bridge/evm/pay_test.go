@@ -3,7 +3,9 @@ package evm_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -46,7 +48,7 @@ func payAll(w *world, c *evm.Client, first, last uint64) (left int, failed []err
 		left++
 		free <- struct{}{}
 		wg.Go(func() {
-			_, err := c.Pay(w.Context(), w.order(id, receiver))
+			_, err := relay(w.Context(), c, w.order(id, receiver))
 			mu.Lock()
 			if err != nil {
 				failed = append(failed, err)
@@ -70,7 +72,12 @@ func (w *world) checkPaid(amount int) {
 // sent returns the number of transactions of gasKey that are in blocks.
 func (w *world) sent() int {
 	w.Helper()
-	n, err := w.client(evm.Config{Key: devchain.Key(gasKey)}).Sent(w.Context())
+	body := fmt.Sprintf(`{"method":"eth_getTransactionCount","params":["%s"]}`, devchain.Key(gasKey).Address())
+	out := httptest.NewRecorder()
+	w.chain.ServeHTTP(out, httptest.NewRequestWithContext(w.Context(), http.MethodPost, "/", strings.NewReader(body)))
+	var count struct{ Result ethwire.Quantity }
+	err := json.Unmarshal(out.Body.Bytes(), &count)
+	n := uint64(count.Result)
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -207,7 +214,7 @@ func (w *world) payWithin(limit time.Duration, c *evm.Client) {
 	ctx, cancel := context.WithTimeout(w.Context(), limit)
 	defer cancel()
 	for {
-		_, err := c.Pay(ctx, w.order(1, receiver))
+		_, err := relay(ctx, c, w.order(1, receiver))
 		w.mine(1)
 		if paid, _ := c.Paid(ctx, 1); paid {
 			return
@@ -236,7 +243,7 @@ func TestRejectedPayment(t *testing.T) {
 		return rejected == 1 && answer(`{}`)(out, "", body)
 	}))
 	c := w.client(evm.Config{URLs: []string{p.url}, Key: devchain.Key(gasKey)})
-	if _, err := c.Pay(t.Context(), w.order(1, receiver)); err == nil {
+	if _, err := relay(t.Context(), c, w.order(1, receiver)); err == nil {
 		t.Fatal("the payment was accepted")
 	}
 	for left := 1; left > 0; {
@@ -285,10 +292,10 @@ func TestRefusedPayment(t *testing.T) {
 	pay := func(o *ledger.SignedPaymentCall, reason string) {
 		t.Helper()
 		var refused *evm.RefusedError
-		_, err := c.Pay(t.Context(), o)
+		_, err := relay(t.Context(), c, o)
 		for err == nil { // the client does not know yet that the transaction is in a block
 			<-time.After(10 * time.Millisecond)
-			_, err = c.Pay(t.Context(), o)
+			_, err = relay(t.Context(), c, o)
 		}
 		if !errors.As(err, &refused) || refused.Reason != reason {
 			t.Errorf("%v, want %s", err, reason)
@@ -314,7 +321,7 @@ func TestRefusedPayment(t *testing.T) {
 	}
 
 	cheap := w.client(evm.Config{Key: devchain.Key(gasKey), MaxFeeGwei: 1})
-	if _, err := cheap.Pay(t.Context(), w.order(2, receiver)); !errors.Is(err, evm.ErrFee) {
+	if _, err := relay(t.Context(), cheap, w.order(2, receiver)); !errors.Is(err, evm.ErrFee) {
 		t.Errorf("fee above the limit: %v", err)
 	}
 }
@@ -369,4 +376,8 @@ func TestConfig(t *testing.T) {
 			t.Errorf("%+v was accepted", bad)
 		}
 	}
+}
+
+func relay(ctx context.Context, c *evm.Client, o *ledger.SignedPaymentCall) (string, error) {
+	return c.Relay(ctx, o.ID, contract.Withdraw(o))
 }

@@ -86,15 +86,6 @@ func (c *Client) PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, er
 	return paid, nil
 }
 
-// Version returns the version of the keys that the contract has in the newest block, final or not.
-func (c *Client) Version(ctx context.Context) (version uint64, err error) {
-	err = c.try(ctx, func(p *provider) error {
-		version, err = p.viewUint(ctx, c.config.Contract, "version")
-		return err
-	})
-	return version, err
-}
-
 // Check returns an error if the contract does not belong to the bridge: if it is of another baton chain, or has other
 // sets. While a rotation is on its way, the contract may have a later version of the sets than b. Then the sets are not
 // compared. The code may be that of another release: see [Client.CheckDeployment].
@@ -179,16 +170,4 @@ func (c *Client) Holdings(ctx context.Context, tokens []ethsig.Address) (*Holdin
 		}
 		return h, err
 	})
-}
-
-// Sent returns the number of transactions of the config's key that are in blocks. Refused ones count.
-func (c *Client) Sent(ctx context.Context) (uint64, error) {
-	if c.config.Key == nil {
-		return 0, errNoKey
-	}
-	var n ethwire.Quantity
-	err := c.try(ctx, func(p *provider) error {
-		return p.call(ctx, &n, "eth_getTransactionCount", c.config.Key.Address(), latest)
-	})
-	return uint64(n), err
 }

@@ -16,17 +16,12 @@ import (
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
-// Pay sends the payment to the contract and returns the hash of the transaction. It does not wait for a block, so many
-// payments can be in flight, and it may be called concurrently.
+// Relay sends the encoded call of a payment and returns the hash of the transaction. It does not wait for a block, so
+// many payments can be in flight, and it may be called concurrently.
 //
 // The caller repeats the call until the withdrawal is closed. A repeated call does nothing while the transaction may
-// still get into a block, and otherwise replaces it. Pay returns [ErrEarlierRun] or [ErrFee] if it has to wait, and a
+// still get into a block, and otherwise replaces it. Relay returns [ErrEarlierRun] or [ErrFee] if it has to wait, and a
 // [RefusedError] if the contract would refuse the payment, for example because it has paid already.
-func (c *Client) Pay(ctx context.Context, o *ledger.SignedPaymentCall) (tx string, err error) {
-	return c.Relay(ctx, o.ID, contract.Withdraw(o))
-}
-
-// Relay is [Client.Pay] for the encoded call that processors serve to submitters.
 func (c *Client) Relay(ctx context.Context, id uint64, call []byte) (tx string, err error) {
 	if !contract.IsWithdraw(call, id) {
 		return "", fmt.Errorf("the call is not the payment of withdrawal %d", id)
@@ -34,7 +29,7 @@ func (c *Client) Relay(ctx context.Context, id uint64, call []byte) (tx string, 
 	return text(c.post(ctx, task{"pay", id}, &c.config.Contract, nil, call))
 }
 
-// Configure sends new sets to the contract. Repeat it as [Client.Pay].
+// Configure sends new sets to the contract. Repeat it as [Client.Relay].
 func (c *Client) Configure(ctx context.Context, o *ledger.SignedConfigureCall) (tx string, err error) {
 	return text(c.post(ctx, task{"configure", o.Version}, &c.config.Contract, nil, contract.Configure(o)))
 }

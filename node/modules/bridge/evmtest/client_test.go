@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -54,7 +55,7 @@ func (l *lab) payAll(c *evm.Client, first, last uint64) (left int, err error) {
 	for i, id := range ids {
 		free <- struct{}{}
 		wg.Go(func() {
-			_, errs[i] = c.Pay(l.Context(), l.order(id, ether, fresh, 1, processor, approvers[0], approvers[1]))
+			_, errs[i] = c.Relay(l.Context(), id, l.good(id, ether, fresh, 1))
 			<-free
 		})
 	}
@@ -92,7 +93,12 @@ func testClient(t *testing.T, rules Rules) {
 
 	// 500 payments within 5 blocks
 	const payments = 500
-	before, err := c.Sent(t.Context())
+	sent := func() (uint64, error) {
+		var n ethwire.Quantity
+		err := request(t, l.node.URL, &n, "eth_getTransactionCount", gas.Address(), "latest")
+		return uint64(n), err
+	}
+	before, err := sent()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +113,7 @@ func testClient(t *testing.T, rules Rules) {
 	if got := l.balance(ether, fresh); got != "500" || blocks > 5+1 { // the last round finds nothing to pay
 		t.Errorf("the receiver has %s after %d blocks", got, blocks)
 	}
-	if n, err := c.Sent(t.Context()); err != nil || n != before+payments {
+	if n, err := sent(); err != nil || n != before+payments {
 		t.Errorf("%d transactions for %d payments, %v", n-before, payments, err)
 	}
 

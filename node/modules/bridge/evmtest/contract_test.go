@@ -132,10 +132,10 @@ func replay(l *lab) {
 	l.refuses("the same id again", "AlreadyDone", 0, l.good(200, ether, fresh, 6))
 
 	w := ledger.Withdrawal{ID: 201, To: fresh, Amount: chain.NewAmount(5)}
-	for name, change := range map[string]func(*contract.Domain){
-		"external chain": func(d *contract.Domain) { d.ChainID = 1 },
-		"contract":       func(d *contract.Domain) { d.Contract[0]++ },
-		"baton chain":    func(d *contract.Domain) { d.ChainHash = contract.ChainHash("other") },
+	for name, change := range map[string]func(*ledger.Domain){
+		"external chain": func(d *ledger.Domain) { d.ChainID = 1 },
+		"contract":       func(d *ledger.Domain) { d.Contract[0]++ },
+		"baton chain":    func(d *ledger.Domain) { d.ChainHash = contract.ChainHash("other") },
 	} {
 		d := l.domain
 		change(&d)

@@ -115,11 +115,11 @@ func TestDevchain(t *testing.T) {
 		Tokens: []ethsig.Address{ether, devchain.Token},
 		Delay:  20_000, Limits: []chain.Amount{chain.NewAmount(100)},
 	}
-	d := contract.Domain{
+	d := ledger.Domain{
 		ChainID: devchain.ChainID, Contract: ethwire.ContractAddress(gas.Address(), 0),
 		ChainHash: contract.ChainHash(batonChain),
 	}
-	if !both("deploy", gas, nil, 0, contract.Deploy(batonChain, &sets)) {
+	if !both("deploy", gas, nil, 0, contract.DeployFrom(batonChain, contract.Origin{}, &sets)) {
 		t.Fatal("not deployed")
 	}
 	both("approve", user, &devchain.Token, 0, contract.Approve(d.Contract, chain.NewAmount(2000)))
@@ -208,7 +208,7 @@ func TestDevchain(t *testing.T) {
 				Signatures: sign(d.Configure(version+1, next.Hash()), sorted(signers()...)...),
 			}
 			ok := both("configure", gas, &d.Contract, 0, contract.Configure(o))
-			if now, err := client.Version(t.Context()); err != nil || now > version {
+			if now, err := client.Keys(t.Context()); err != nil || now.Version > version {
 				version++
 				sets = next
 			}

@@ -76,7 +76,7 @@ func newRaid(t *testing.T, external *Node, processors int, flags ...string) *rai
 	})
 	g, err := config.Program{Modules: []chain.Module{ledger.Module{}}}.LoadGenesis(r.genesis)
 	r.check(err)
-	r.domain = contract.Domain{
+	r.domain = ledger.Domain{
 		ChainID: devchain.ChainID, Contract: ledger.Bridges(g)[0].Contract, ChainHash: contract.ChainHash(batonChain),
 	}
 	role := func(id string) *launch.Node {

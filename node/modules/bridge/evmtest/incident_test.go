@@ -103,7 +103,8 @@ func TestTheftBelowTheLimit(t *testing.T) {
 		r.awaitMetric(r.listener, "unordered_payments", "2")
 		r.awaitMetric(r.listener, "surplus", "-70")
 		r.fails("70 are missing", r.command("audit")...)
-		if out := r.run("bridge", "status", "--api", r.processors[0].URL); !bytes.Contains(out, []byte("bridge direct")) {
+		out := r.run("bridge", "status", "--api", r.processors[0].URL)
+		if !bytes.Contains(out, []byte("bridge direct")) {
 			t.Errorf("the status is %s", out)
 		}
 
@@ -180,7 +181,8 @@ func TestRolesOutlastAnInvalidBlock(t *testing.T) {
 		r.start(r.hacked, r.processors...)
 		r.awaitBalance(user, 1000)
 		own := accountOf(stranger)
-		_, err := r.api.NewSender(stranger).Transfer(t.Context(), client.Transfer{To: own[:], Asset: "ETH", Amount: "5"})
+		mint := client.Transfer{To: own[:], Asset: "ETH", Amount: "5"}
+		_, err := r.api.NewSender(stranger).Transfer(t.Context(), mint)
 		r.check(err)
 		roles := []*launch.Node{r.listener, r.approvers[0], r.submitter}
 		for _, n := range roles {
@@ -208,7 +210,7 @@ func TestFullBlock(t *testing.T) {
 	call := contract.Deposit(accountOf(stranger), ether, chain.NewAmount(1))
 	data := slices.Concat(contract.Selector("repeat(address,bytes)"), contract.Address(r.domain.Contract),
 		contract.Uint(64), contract.Uint(uint64(len(call))), call)
-	r.mining(100*time.Millisecond, func() { r.steal(1, 500) }) // held, so that the list of what waits has to pass the block
+	r.mining(100*time.Millisecond, func() { r.steal(1, 500) }) // held, so `bridge waiting` reads logs
 	for nonce := range uint64(txs) {
 		tx := ethwire.Tx{
 			ChainID: devchain.ChainID, Nonce: nonce, Tip: 1e9, MaxFee: 50e9, Gas: 16_000_000, To: &flooder,
@@ -237,9 +239,10 @@ func TestTrickleOfDeposits(t *testing.T) {
 	r.send(user, &r.domain.Contract, 10, 600_000, contract.Deposit(accountOf(user), ether, chain.NewAmount(10)))
 	r.awaitBalance(user, 10)
 	r.withdraw(user, fresh, 10)
+	drip := contract.Deposit(accountOf(stranger), ether, chain.NewAmount(1))
 	var dripped uint64
 	r.until("the user is paid", func() bool {
-		r.send(stranger, &r.domain.Contract, 1, 600_000, contract.Deposit(accountOf(stranger), ether, chain.NewAmount(1)))
+		r.send(stranger, &r.domain.Contract, 1, 600_000, drip)
 		dripped++
 		r.awaitBalance(stranger, dripped)
 		return r.balance(ether, fresh) == "10"

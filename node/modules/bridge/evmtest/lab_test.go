@@ -44,7 +44,7 @@ type lab struct {
 	node   *Node
 	code   []byte           // of the contract, nil for the committed one
 	tokens []ethsig.Address // devchain.Token, and one for each mode of Token.sol
-	domain contract.Domain
+	domain ledger.Domain
 }
 
 func startNode(tb testing.TB, rules Rules, tokens ...ethsig.Address) *Node {
@@ -79,7 +79,7 @@ func newLab(tb testing.TB, rules Rules, code []byte) *lab {
 		l.tokens = append(l.tokens, ethsig.Address(r.ContractAddress))
 	}
 	s := l.sets()
-	l.domain = contract.Domain{ChainID: devchain.ChainID, ChainHash: contract.ChainHash(batonChain)}
+	l.domain = ledger.Domain{ChainID: devchain.ChainID, ChainHash: contract.ChainHash(batonChain)}
 	l.domain.Contract = l.deploy(batonChain, &s)
 	return l
 }
@@ -93,7 +93,7 @@ func (l *lab) check(err error) {
 
 func (l *lab) deploy(chainID string, s *ledger.Sets) ethsig.Address {
 	l.Helper()
-	data := contract.Deploy(chainID, s)
+	data := contract.DeployFrom(chainID, contract.Origin{}, s)
 	if l.code != nil {
 		data = append(slices.Clone(l.code), data[len(data)-3*32-len(s.ABI()):]...)
 	}
@@ -241,7 +241,7 @@ func (l *lab) order(id uint64, token, to ethsig.Address, amount uint64,
 		keys...)
 }
 
-func signOrder(d *contract.Domain, w ledger.Withdrawal, keys ...*ethsig.PrivateKey) *ledger.SignedPaymentCall {
+func signOrder(d *ledger.Domain, w ledger.Withdrawal, keys ...*ethsig.PrivateKey) *ledger.SignedPaymentCall {
 	digest := d.Withdraw(w.ID, w.Token, w.To, w.Amount)
 	return &ledger.SignedPaymentCall{
 		Withdrawal: w,

@@ -66,13 +66,13 @@ func TestVectors(t *testing.T) {
 	}
 	sets := v.Sets.Fields
 	l := &lab{TB: t, node: startNode(t, Current, sets.Tokens[1:]...)}
-	l.domain = contract.Domain{ChainID: devchain.ChainID, Contract: v.Contract, ChainHash: contract.ChainHash(v.Chain)}
+	l.domain = ledger.Domain{ChainID: devchain.ChainID, Contract: v.Contract, ChainHash: contract.ChainHash(v.Chain)}
 
 	// The contract is created by the first transaction of the key 1.
 	deployer := vectorKey(t, 1)
 	to := deployer.Address()
 	l.send(gas, &to, 1e18, 21_000, nil)
-	r := l.send(deployer, nil, 0, 10_000_000, contract.Deploy(v.Chain, &sets))
+	r := l.send(deployer, nil, 0, 10_000_000, contract.DeployFrom(v.Chain, contract.Origin{}, &sets))
 	if got := ethsig.Address(r.ContractAddress); got != v.Contract {
 		t.Fatalf("the contract is at %s, want %s", got, v.Contract)
 	}

@@ -129,7 +129,7 @@ func (m *RotateMessage) Call(b *Config) *SignedConfigureCall {
 
 // Digest returns the EIP-712 digest that a voter signs for a bridge of the chain with this id.
 func (m *RotateMessage) Digest(chainID string, b *Config) [32]byte {
-	return b.configureDigest(chainID, m.Version, &m.Call(b).Sets)
+	return b.domain(chainID).Configure(m.Version, m.Call(b).Sets.Hash())
 }
 
 func (c *Change) addedAssets() []Asset { return slices.Concat(c.Assets, c.New.Assets) }

@@ -8,26 +8,47 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// digest returns the EIP-712 digest of a struct for the contract of the bridge. Its domain has the external chain, the
-// contract and this chain, so a signature is valid for nothing else (PROTOCOL B5).
-func (b *Config) digest(chainID, structType string, words ...[32]byte) [32]byte {
+// Domain is the part of a signed call that names its contract (EIP-712). It has both chains, so a signature is valid
+// for nothing else (PROTOCOL B5).
+type Domain struct {
+	ChainID   uint64
+	Contract  ethsig.Address
+	ChainHash [32]byte // SHA-256 of the id of this chain
+}
+
+func (b *Config) domain(chainID string) *Domain {
+	return &Domain{b.ChainID, b.Contract, sha256.Sum256([]byte(chainID))}
+}
+
+func (d *Domain) digest(structType string, words ...[32]byte) [32]byte {
 	keccak := func(text string) [32]byte { return ethsig.Keccak256([]byte(text)) }
 	domain := ethsig.Keccak256(abiWords(
 		keccak("EIP712Domain(string name,string version,uint256 chainId,address verifyingContract,bytes32 salt)"),
-		keccak("baton"), keccak("1"), abiUint(b.ChainID), abiAddress(b.Contract), sha256.Sum256([]byte(chainID)),
+		keccak("baton"), keccak("1"), abiUint(d.ChainID), abiAddress(d.Contract), d.ChainHash,
 	))
 	content := ethsig.Keccak256(abiWords(slices.Concat([][32]byte{keccak(structType)}, words)...))
 	return ethsig.Keccak256([]byte{0x19, 0x01}, domain[:], content[:])
 }
 
-func (b *Config) withdrawalDigest(chainID string, w *Withdrawal) [32]byte {
-	w = w.payment(b)
-	return b.digest(chainID, "Withdraw(uint64 id,address token,address to,uint256 amount)",
-		abiUint(w.ID), abiAddress(w.Token), abiAddress(w.To), w.Amount.Bytes32())
+// Withdraw returns what the processor and the approvers sign for a payment.
+func (d *Domain) Withdraw(id uint64, token, to ethsig.Address, amount chain.Amount) [32]byte {
+	return d.digest("Withdraw(uint64 id,address token,address to,uint256 amount)",
+		abiUint(id), abiAddress(token), abiAddress(to), amount.Bytes32())
 }
 
-func (b *Config) configureDigest(chainID string, version uint64, sets *Sets) [32]byte {
-	return b.digest(chainID, "Configure(uint64 version,bytes32 sets)", abiUint(version), sets.Hash())
+// Configure returns what two of the three groups sign for new sets with this [Sets.Hash].
+func (d *Domain) Configure(version uint64, sets [32]byte) [32]byte {
+	return d.digest("Configure(uint64 version,bytes32 sets)", abiUint(version), sets)
+}
+
+// Guard returns what groups sign for an action in a round.
+func (d *Domain) Guard(action EmergencyAction, round uint64) [32]byte {
+	return d.digest("Guard(uint8 action,uint64 round)", abiUint(uint64(action)), abiUint(round))
+}
+
+func (b *Config) withdrawalDigest(chainID string, w *Withdrawal) [32]byte {
+	w = w.payment(b)
+	return b.domain(chainID).Withdraw(w.ID, w.Token, w.To, w.Amount)
 }
 
 // WithdrawalDigest returns the EIP-712 digest that approvers and the processor sign.

@@ -110,12 +110,12 @@ func decodeEmergency(f *chain.Fields) (chain.ModuleMessage, error) {
 
 // EmergencyDigest returns the EIP-712 digest that a vote signs, on the chain with this id.
 func (b *Config) EmergencyDigest(chainID string, action EmergencyAction, round uint64) [32]byte {
-	return b.digest(chainID, "Guard(uint8 action,uint64 round)", abiUint(uint64(action)), abiUint(round))
+	return b.domain(chainID).Guard(action, round)
 }
 
 // EmergencyVote returns the signed vote of a key.
-func (s *State) EmergencyVote(b *Bridge, action EmergencyAction, round uint64, key PaymentSigner) EmergencyMessage {
-	return EmergencyMessage{b.Name, action, round, key.Sign(b.EmergencyDigest(s.params.chainID, action, round))}
+func (b *Config) EmergencyVote(chainID string, a EmergencyAction, round uint64, key PaymentSigner) EmergencyMessage {
+	return EmergencyMessage{b.Name, a, round, key.Sign(b.EmergencyDigest(chainID, a, round))}
 }
 
 // SignedEmergencyCall is what the contract needs for an action.

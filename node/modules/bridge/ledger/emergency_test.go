@@ -56,7 +56,7 @@ func (b *guarded) expect(name, got, want string) {
 
 func (b *guarded) vote(action EmergencyAction, round uint64, by ...evmWallet) (refused string) {
 	for _, w := range by {
-		refused += b.try(w, b.s.EmergencyVote(b.bridge(), action, round, w.key))
+		refused += b.try(w, b.bridge().EmergencyVote("test", action, round, w.key))
 	}
 	return refused
 }
@@ -74,7 +74,7 @@ func (b *guarded) pauses() {
 	const length = 25 * time.Hour
 	b.expect("a user votes", b.vote(EmergencyPause, 0, b.user), "not a bridge signer")
 	b.expect("a signature of another key",
-		b.try(b.processor, b.s.EmergencyVote(b.bridge(), EmergencyPause, 0, b.user.key)), "not the sender's")
+		b.try(b.processor, b.bridge().EmergencyVote("test", EmergencyPause, 0, b.user.key)), "not the sender's")
 	b.expect("single votes", b.vote(EmergencyPause, 0, b.listeners[0], b.approvers[0])+
 		b.vote(EmergencyPause, 7, b.listeners[2])+b.withdraw(), "")
 	b.that("no signed call without a group", !b.ordered(EmergencyPause, 0))

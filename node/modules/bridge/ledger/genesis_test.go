@@ -197,8 +197,8 @@ func TestNamesInClients(t *testing.T) {
 		names = append(names, e.Fields.Name())
 	}
 	slices.Sort(names)
-	const want = "BridgeEventFields announcedFields bridgeNameFields feeFields guardFields resolvedFields rotatedFields " +
-		"unorderedFields"
+	const want = "BridgeEventFields announcedFields bridgeNameFields feeFields guardFields resolvedFields " +
+		"rotatedFields unorderedFields"
 	if got := strings.Join(slices.Compact(names), " "); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}

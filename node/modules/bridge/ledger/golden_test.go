@@ -83,7 +83,7 @@ func (r *transcript) payments() {
 func (r *transcript) emergency() {
 	for _, action := range []EmergencyAction{EmergencyStop, EmergencyPause, EmergencyResume} {
 		for _, by := range r.twoGroups() {
-			r.send(r.s.EmergencyVote(r.bridge(), action, 0, by.key), by)
+			r.send(r.bridge().EmergencyVote("test", action, 0, by.key), by)
 		}
 		r.send(withdrawal("eth", ethsig.Address{8}, "ETH", 20), r.user)
 	}

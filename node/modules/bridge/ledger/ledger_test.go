@@ -518,7 +518,7 @@ func TestRotateTwoBridges(t *testing.T) {
 				order.Sets.Listeners[0] != newEVMWallet(byte(40+next)).key.Address() {
 				t.Fatalf("%s: signed call %+v, %v", name, order, err)
 			}
-			by := signers(bridge.configureDigest("test", next, &order.Sets), order.Signatures)
+			by := signers(bridge.domain("test").Configure(next, order.Sets.Hash()), order.Signatures)
 			if len(by) != 3 ||
 				!ascends(by, []ethsig.Address{
 					processor.key.Address(), approvers[0].key.Address(),

@@ -409,7 +409,7 @@ func (w *bridgeWorld) configure() error {
 	if err != nil || order == nil {
 		return err
 	}
-	by := signers(b.configureDigest("test", order.Version, &order.Sets), order.Signatures)
+	by := signers(b.domain("test").Configure(order.Version, order.Sets.Hash()), order.Signatures)
 	old := w.contract.sets
 	all := slices.Concat([]ethsig.Address{old.Processor}, old.Listeners, old.Approvers)
 	groups := 0

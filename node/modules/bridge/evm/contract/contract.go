@@ -60,11 +60,6 @@ func Selector(signature string) []byte {
 // ChainHash returns the contract's name for the baton chain with this id.
 func ChainHash(chainID string) [32]byte { return sha256.Sum256([]byte(chainID)) }
 
-// Deploy returns the data of the transaction that creates a contract for the baton chain with this id.
-func Deploy(chainID string, sets *ledger.Sets) []byte {
-	return DeployFrom(chainID, Origin{}, sets)
-}
-
 // Origin describes a contract that is deployed for a running chain.
 type Origin struct {
 	// Version is that of the first sets, for a further bridge. Zero means 1.
@@ -85,7 +80,7 @@ func ParseArtifact(data []byte) ([]byte, error) {
 	return hex.DecodeString(a.Code)
 }
 
-// DeployFrom is [Deploy] for a running chain.
+// DeployFrom returns the data of the transaction that creates a contract for the baton chain with this id.
 func DeployFrom(chainID string, o Origin, sets *ledger.Sets) []byte {
 	hash := ChainHash(chainID)
 	if o.Code == nil {
@@ -191,37 +186,4 @@ func BalanceOf(owner ethsig.Address) []byte {
 // Approve returns the data of the call that allows the spender to take the amount of an ERC-20 token.
 func Approve(spender ethsig.Address, amount chain.Amount) []byte {
 	return join(Selector("approve(address,uint256)"), Address(spender), Amount(amount))
-}
-
-// Domain is the part of a signed message that names its contract (EIP-712).
-type Domain struct {
-	ChainID   uint64
-	Contract  ethsig.Address
-	ChainHash [32]byte // see [ChainHash]
-}
-
-// Digest returns what is signed for a message of this type. words are its encoded fields.
-func (d *Domain) Digest(messageType string, words ...[]byte) [32]byte {
-	hash := func(s string) []byte { h := ethsig.Keccak256([]byte(s)); return h[:] }
-	domain := ethsig.Keccak256(
-		hash("EIP712Domain(string name,string version,uint256 chainId,address verifyingContract,bytes32 salt)"),
-		hash("baton"), hash("1"), Uint(d.ChainID), Address(d.Contract), d.ChainHash[:])
-	message := ethsig.Keccak256(hash(messageType), join(words...))
-	return ethsig.Keccak256([]byte{0x19, 1}, domain[:], message[:])
-}
-
-// Withdraw returns what the processor and the approvers sign for a payment.
-func (d *Domain) Withdraw(id uint64, token, to ethsig.Address, amount chain.Amount) [32]byte {
-	return d.Digest("Withdraw(uint64 id,address token,address to,uint256 amount)", Uint(id), Address(token),
-		Address(to), Amount(amount))
-}
-
-// Configure returns what two of the three groups sign for new sets with this [ledger.Sets.Hash].
-func (d *Domain) Configure(version uint64, sets [32]byte) [32]byte {
-	return d.Digest("Configure(uint64 version,bytes32 sets)", Uint(version), sets[:])
-}
-
-// Guard returns what groups sign for an action in a round.
-func (d *Domain) Guard(action ledger.EmergencyAction, round uint64) [32]byte {
-	return d.Digest("Guard(uint8 action,uint64 round)", Uint(uint64(action)), Uint(round))
 }
