@@ -15,7 +15,6 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/trace"
-	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/sim/judge"
 	"github.com/baton-ha/baton/node/sim/simulated"
 	"github.com/baton-ha/baton/raftify/core"
@@ -142,7 +141,7 @@ func (m *machine) execute(ctx context.Context, p *process) {
 	p.mu.Lock()
 	unexpected := err != nil && !p.dead
 	p.mu.Unlock()
-	refused := errors.Is(err, execution.ErrOtherHistory) || errors.Is(err, recovery.ErrForeignImport)
+	refused := errors.Is(err, recovery.ErrForeignImport)
 	if !unexpected || m.stolen || refused && m.otherHistory.Load() {
 		return
 	}

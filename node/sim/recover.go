@@ -350,10 +350,9 @@ func (d *disaster) meet(old *judge.History, initialMembers, former []*machine) (
 func (d *disaster) startReplicas() {
 	for _, m := range d.replicas {
 		if d.ahead(m) {
-			m.otherHistory.Store(true)
 			m.start()
 			<-time.After(time.Second)
-			if s := m.server(); s != nil && s.Status().Base <= 1 { // otherwise it has stopped, or installed a state
+			if s := m.server(); s != nil && s.Status().Base <= 1 { // otherwise it has installed a state
 				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 				if st, err := s.ConsistentState(ctx); err == nil && d.lacks(st.Height(), st.BlockHash()) {
 					d.problem("I13: %s reads block %d, which the cluster lacks", m.id, st.Height())
@@ -362,7 +361,6 @@ func (d *disaster) startReplicas() {
 			}
 			m.kill(false)
 			m.empty()
-			m.otherHistory.Store(false)
 		}
 		m.start()
 	}

@@ -76,7 +76,7 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 	case errors.Is(err, chain.ErrNondeterministic):
 		return append(problems, health.NewProblem(api.ReasonNondeterminism, "%v", err))
 	case r.halted.Load() != nil:
-		return append(problems, health.NewProblem(api.ReasonOtherChain, "%v", err))
+		return append(problems, otherHistory(err))
 	case r.stuck(now) && time.Since(v.at) <= readyAge && !r.contradicted():
 		p := health.NewProblem(api.ReasonStuck, "block %d does not arrive from %s", r.awaited,
 			strings.Join(r.cfg.Sync.Sources, ", "))
@@ -96,12 +96,16 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 		return append(problems, health.NewProblem(api.ReasonCutOff, "no processor answers at %s",
 			strings.Join(r.cfg.Upstream, ", ")))
 	case r.contradicted():
-		p := health.NewProblem(api.ReasonOtherChain, "%v", err)
-		p.Next = "Keep the data directory of this replica: it may be the last copy of its blocks. See RECOVERY.md."
-		return append(problems, p)
+		return append(problems, otherHistory(err))
 	default:
 		return append(problems, health.NewProblem(api.ReasonBehind, "%v", err))
 	}
+}
+
+func otherHistory(err error) api.Problem {
+	p := health.NewProblem(api.ReasonOtherChain, "%v", err)
+	p.Next = "Keep the data directory of this replica: it may be the last copy of its blocks. See RECOVERY.md."
+	return p
 }
 
 // reportBehindAfter is how long a replica may catch up before it reports that.
@@ -203,6 +207,30 @@ func (r *Replica) WatchCluster(ctx context.Context) <-chan *api.Cluster {
 	c := r.Cluster()
 	r.watchers.PublishLatest(&c)
 	return ch
+}
+
+// refuseHalted returns the answer for clients after the replica has refused a block, or else nil.
+func (r *Replica) refuseHalted() error {
+	if err := r.halted.Load(); err != nil {
+		return api.Unavailable((*err).Error())
+	}
+	return nil
+}
+
+// Final implements server.Backend. A halted replica serves no blocks: the cluster may have others.
+func (r *Replica) Final(ctx context.Context, h block.Height) (block.Final, error) {
+	if err := r.refuseHalted(); err != nil {
+		return block.Final{}, err
+	}
+	return r.Backend.Final(ctx, h)
+}
+
+// Receipt implements server.Backend. A halted replica serves no receipts.
+func (r *Replica) Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error) {
+	if err := r.refuseHalted(); err != nil {
+		return api.Receipt{}, false, err
+	}
+	return r.Backend.Receipt(ctx, hash)
 }
 
 // HoldsLease returns false: a replica never leads.

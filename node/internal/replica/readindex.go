@@ -72,6 +72,9 @@ func (r *readIndex) askAll(ctx context.Context) {
 
 // askIndex asks the leader for a read index. It refuses reads of blocks that the leader's chain does not have.
 func (r *Replica) askIndex(ctx context.Context) (block.Height, error) {
+	if err := r.refuseHalted(); err != nil {
+		return 0, err
+	}
 	own := r.State().Height()
 	h, err := r.upstream.reads.ReadIndex(ctx)
 	r.follower.want(h)

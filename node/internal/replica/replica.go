@@ -72,7 +72,7 @@ type Replica struct {
 	index    readIndex
 	disk     *cluster.Health
 	watchers pubsub.Topic[*api.Cluster]
-	halted   atomic.Pointer[error] // why the replica follows the chain no further, see base.Watcher
+	halted   atomic.Pointer[error] // why the replica follows the chain no further
 
 	awaited      block.Height // the next block while it is missing, otherwise 0; see stuck
 	awaitedSince time.Time
@@ -160,7 +160,8 @@ func (r *Replica) Run(ctx context.Context) error {
 	r.base.StartTasks(ctx)
 	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchAll, r.disk.Run, r.report)
 	err := r.base.Run(ctx)
-	for isRefusal(err) && r.base.Watches() {
+	// After a restart a replica with another history would be ready until it meets the next block again (PROTOCOL F5).
+	for errors.Is(err, execution.ErrOtherHistory) || isRefusal(err) && r.base.Watches() {
 		r.halted.Store(new(err))
 		r.log.Error().Err(err).Msg("this replica follows the chain no further, and stays up for its alarms")
 		err = r.base.Wait(ctx)
@@ -177,8 +178,7 @@ func (r *Replica) Run(ctx context.Context) error {
 
 // isRefusal reports whether err is about a block of the processors, and not about this machine.
 func isRefusal(err error) bool {
-	return errors.Is(err, chain.ErrNondeterministic) || errors.Is(err, execution.ErrOtherHistory) ||
-		errors.Is(err, statesync.ErrUntrusted)
+	return errors.Is(err, chain.ErrNondeterministic) || errors.Is(err, statesync.ErrUntrusted)
 }
 
 // Close closes a replica that was never run.
