@@ -164,7 +164,7 @@ export class Bridge<A extends Application = Untyped> {
     if (state !== 'paid' && state !== 'returned') return { id, state };
     await this.#checkChain();
     const at = quantity(external_block!);
-    const topics = [hashOf(doneEvent), null, `0x${word(id)}`];
+    const topics = [[hashOf(doneEvent)], null, [`0x${word(id)}`]];
     const filter = { address: this.#config.contract, fromBlock: at, toBlock: at, topics };
     const [done] = await this.#ask<Log[]>('eth_getLogs', filter);
     // A withdrawal also returns if the contract has paid somebody else under its number.
