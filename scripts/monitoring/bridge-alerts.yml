@@ -21,7 +21,7 @@ groups:
         expr: max by (job, bridge) (changes(baton_bridge_resolutions[6h])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "Two groups have decided a resolution of {{ $labels.bridge }}"
+          summary: "The groups have decided a resolution of {{ $labels.bridge }}"
           description: "Unless it is yours, keys are stolen: run `baton bridge direct pause`."
       - alert: BatonBridgePaymentHeld
         expr: max by (job, bridge) (baton_bridge_held_seconds) > 0
@@ -56,7 +56,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} sees other events in the contract of {{ $labels.bridge }} than the chain has"
-          description: "`baton bridge audit` names the event. If only this node sees it, check its provider."
+          description: "This can hide a theft. Unless `baton bridge audit` passes, run `baton bridge direct pause`."
       - alert: BatonBridgeStopped
         expr: max by (job, bridge) (baton_bridge_stopped) == 1
         labels: {severity: critical}

@@ -91,6 +91,9 @@ func describeAudit(a *bridge.Audit) string {
 		}
 		line("  %s: the contract holds %s for %s in accounts, %s in open withdrawals, %s deposited and %s paid "+
 			"meanwhile: %s", x.Asset, x.Held, x.Accounts, x.Open, x.Deposited, x.Paid, result)
+		if x.Unreadable {
+			line("  %s: the token has not returned a balance, which counts as 0", x.Asset)
+		}
 		if x.Supply != x.Accounts {
 			line("  %s: the accounts hold %s, but the supply is %s", x.Asset, x.Accounts, x.Supply)
 		}
@@ -126,6 +129,9 @@ func describeStop(b *api.Bridge) string {
 	}
 	if len(b.Unordered) > 0 {
 		fmt.Fprintf(&out, "  %s\n", bridge.TheftAlarm)
+	}
+	if b.Resolutions > 0 {
+		fmt.Fprintf(&out, "  resolutions so far: %d\n", b.Resolutions)
 	}
 	if b.Unconfirmed {
 		out.WriteString("  the last resolution waits until the contract has the keys that have decided it\n")

@@ -207,11 +207,11 @@ func newBridgeGuardCmd(p *command.Program, action ledger.EmergencyAction) *cobra
 			if err := confirmContract(own, c.bridge); err != nil {
 				return err
 			}
-			state, err := c.external.GuardState(ctx)
+			round, err := c.external.AgreedRound(ctx, action)
 			if err != nil {
 				return fmt.Errorf("read the contract's round: %w", err)
 			}
-			m := own.EmergencyVote(g.ChainID, action, state.Round(action), key)
+			m := own.EmergencyVote(g.ChainID, action, round, key)
 			return vote(cmd, &tx, m, ledger.EventEmergency)
 		},
 	}
@@ -333,13 +333,14 @@ func (d *directFlags) run(cmd *cobra.Command, p *command.Program, what string) e
 // printRotation prints the effect of a signed call for keys. With a wrong file, a signed call to take keys back only
 // announces further ones, and those of a thief still wait.
 func printRotation(ctx context.Context, cmd *cobra.Command, external *evm.Client, o *ledger.SignedConfigureCall) error {
-	keys, err := external.Keys(ctx)
+	keys, err := external.AgreedKeys(ctx)
 	if err != nil {
 		return fmt.Errorf("read the version of the contract's keys: %w", err)
 	}
 	if keys.Version < o.Version {
-		return output.Text(cmd, "NOTHING IS TAKEN BACK: these are not the contract's present keys, so they are only "+
-			"announced.\nThe same command installs them after the delay.\n")
+		return errors.New("NOTHING IS TAKEN BACK: these are not the contract's present keys and settings, so they " +
+			"are only announced. To take keys back, correct --sets and give each file of `bridge change` as " +
+			"--changed. To install new keys, repeat the command after the delay")
 	}
 	return output.Text(cmd, "the contract has these keys as version %d, and no others wait.\n"+
 		"Vote for the same keys with bridge rotate, or the next rotation will not reach the contract.\n", o.Version)
@@ -366,8 +367,8 @@ func (d *directFlags) order(ctx context.Context, external *evm.Client, g *chain.
 	b := ledger.Bridges(g).Bridge(d.name)
 	for _, action := range ledger.EmergencyActions() {
 		if action.String() == what {
-			state, err := external.GuardState(ctx)
-			o := &directOrder{guard: ledger.SignedEmergencyCall{Action: action, Round: state.Round(action)}}
+			round, err := external.AgreedRound(ctx, action)
+			o := &directOrder{guard: ledger.SignedEmergencyCall{Action: action, Round: round}}
 			o.digest = b.EmergencyDigest(g.ChainID, action, o.guard.Round)
 			return o, err
 		}
@@ -380,7 +381,7 @@ func (d *directFlags) order(ctx context.Context, external *evm.Client, g *chain.
 	if m.Change != nil {
 		return nil, errors.New("--sets has a change, which the chain has to make first: use `bridge rotate`")
 	}
-	keys, err := external.Keys(ctx)
+	keys, err := external.AgreedKeys(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -100,15 +100,15 @@ func TestBridgeDirect(t *testing.T) {
 	clitest.MustHave(t, good(t, direct("resume", "listener", "--payer", d.payer, "--signature", other)...),
 		"has accepted")
 
-	rotate := func(sets string) string {
+	rotate := func(sets string) []string {
 		other := strings.TrimSpace(good(t, direct("rotate", "approver", "--sets", sets)...))
-		return good(t, direct("rotate", "listener", "--sets", sets, "--payer", d.payer, "--signature", other)...)
+		return direct("rotate", "listener", "--sets", sets, "--payer", d.payer, "--signature", other)
 	}
 	present, swapped := d.sets(d.g.Listeners, d.g.Approvers), d.sets(d.g.Approvers, d.g.Listeners)
-	clitest.MustHave(t, rotate(swapped), "NOTHING IS TAKEN BACK")
+	clitest.MustHave(t, refused(t, rotate(swapped)...), "NOTHING IS TAKEN BACK", "--changed")
 	clitest.MustHave(t, good(t, d.args("waiting", "--sets", swapped)...), "version 2: the keys of --sets, due at")
 	clitest.MustHave(t, good(t, d.args("waiting", "--sets", present)...), "version 2: NOT THE KEYS of --sets")
-	clitest.MustHave(t, rotate(present), "as version 2, and no others wait")
+	clitest.MustHave(t, good(t, rotate(present)...), "as version 2, and no others wait")
 	clitest.MustHave(t, good(t, d.args("waiting")...), "nothing waits")
 }
 

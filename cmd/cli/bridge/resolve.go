@@ -47,10 +47,10 @@ func newBridgeResolveCmd(p *command.Program) *cobra.Command {
 			"have received wrong credits, then the loss account. Read the file; you may change its lists.\n" +
 			"The assets do not move until lists and deposits to the loss account have covered the loss.\n\n" +
 			"With --key, resolve sends the next vote of the plan, as the processor (keys/bridge.json), a\n" +
-			"listener or an approver. Two of these groups decide. On a bridge with a delay, the approvers\n" +
-			"must be one of the two. Use a node and providers that you trust.\n\n" +
+			"listener or an approver. All three groups must send the same vote.\n" +
+			"Use a node and providers that you trust.\n\n" +
 			"A vote accepts all earlier resolutions. --earlier is their number by your own records: hacked\n" +
-			"processors and listeners can make one without the approvers.\n\n" +
+			"processors with a second group can appoint the third one.\n\n" +
 			"Replace stolen keys first, with `bridge rotate`.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, c, done, err := r.to.open(cmd, nil)
@@ -76,7 +76,7 @@ func newBridgeResolveCmd(p *command.Program) *cobra.Command {
 	flagset.RequireString(cmd, &r.plan, "plan", "file with the votes (required)")
 	f.StringVar(&r.loss, "loss-account", "", "write the plan, with this account for what cannot be taken back")
 	f.StringVar(&r.key, "key", "", "vote for the plan with this key file")
-	f.Uint64Var(&r.earlier, "earlier", 0, "number of resolutions of this bridge that the approvers have decided")
+	f.Uint64Var(&r.earlier, "earlier", 0, "number of resolutions of this bridge by your own records")
 	cmd.MarkFlagsOneRequired("key", "loss-account")
 	cmd.MarkFlagsMutuallyExclusive("key", "loss-account")
 	return cmd
@@ -134,8 +134,8 @@ func describeVote(m *ledger.ResolveMessage) string {
 func (p *plan) next(b *api.Bridge, a *bridge.Audit, earlier uint64) (*ledger.ResolveMessage, error) {
 	if b.Resolutions != earlier {
 		return nil, fmt.Errorf("--earlier is %d, but the chain has executed %d resolutions. A vote accepts what they "+
-			"have taken from accounts: if the approvers have not decided all of them, do not vote", earlier,
-			b.Resolutions)
+			"have taken from accounts: if one is not yours, see BRIDGE.md, A resolution that is not yours",
+			earlier, b.Resolutions)
 	}
 	i := slices.IndexFunc(p.Votes, func(v plannedVote) bool { return v.Bridge == b.Name && v.Resolutions == earlier })
 	if i < 0 {

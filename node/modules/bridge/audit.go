@@ -63,6 +63,8 @@ type AuditedAsset struct {
 	// sent assets that no account could receive.
 	Held    string `json:"held"`
 	Missing string `json:"missing"`
+	// Unreadable is true if the token has not returned a balance. Held is 0 then.
+	Unreadable bool `json:"unreadable,omitempty"`
 }
 
 // AuditedNode is the source of an audit, such as a [client.Client].
@@ -135,10 +137,12 @@ func (x *auditor) run(ctx context.Context, name string) (_ *Audit, err error) {
 	}
 	x.Backed = x.Divergence == nil && len(x.Unordered) == 0
 	for i, a := range x.config.Assets {
-		out, err := x.sums.of(a.Token).audit(&b.Assets[i], x.count.Accounts[a.Asset], held.Amounts[a.Token])
+		amount, read := held.Amounts[a.Token]
+		out, err := x.sums.of(a.Token).audit(&b.Assets[i], x.count.Accounts[a.Asset], amount)
 		if err != nil {
 			return nil, err
 		}
+		out.Unreadable = !read
 		x.Assets = append(x.Assets, out)
 		x.Backed = x.Backed && out.Missing == "0" && out.Accounts == out.Supply
 	}
@@ -222,12 +226,17 @@ func (x *auditor) compare(ctx context.Context) (*Divergence, *evm.Holdings, erro
 // sumEvents adds up the events that only one chain has, as if the chain had undone its own and executed those of the
 // contract. It also sets the unordered payments.
 func (x *auditor) sumEvents(ctx context.Context, d *Divergence) error {
-	for _, id := range x.count.Bridge.Unordered {
+	ids := x.count.Bridge.Unordered
+	for i, id := 0, uint64(0); i < len(ids); {
+		if id++; i != 1 || len(ids) < ledger.MaxListed || id >= ids[i] { // a full list has a gap after its first event
+			id = ids[i]
+			i++
+		}
 		r, err := x.record(ctx, id)
 		if err != nil {
 			return err
 		}
-		if id <= d.Common {
+		if id <= d.Common && r.Unordered(&x.config) {
 			x.Unordered = append(x.Unordered, r.Event)
 		}
 	}

@@ -78,6 +78,7 @@ func (c *comparison) contradiction(b *ledger.Bridge, st *ledger.State, final evm
 // disputes the chain's history for as long as they differ (PROTOCOL B20).
 type disputer struct {
 	link    *Link
+	chain   Chain
 	voter   *Voter
 	history comparison
 }
@@ -86,7 +87,7 @@ func (d *disputer) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 	confirmed, found := d.history.run(ctx, d.link, b, st)
 	diverged := errors.Is(found, ErrDiverged)
 	decided := diverged || confirmed != nil // not by an outage, or by a provider that is behind
-	if decided && diverged != slices.Contains(b.Disputes, d.voter.Key.Address()) {
+	if decided && d.chain.Ready() == nil && diverged != slices.Contains(b.Disputes, d.voter.Key.Address()) {
 		m := ledger.DisputeMessage{Bridge: b.Name, Resolutions: b.Resolutions, Diverged: diverged}
 		if err := send(ctx, d.voter.Sender, m); !redundant(err) {
 			found = errors.Join(found, err)

@@ -21,16 +21,16 @@ func TestResolveInventedDeposit_Mutation(t *testing.T) {
 	}
 }
 
-// Without the second group, the listeners undo a true deposit.
-func TestResolveNeedsTwoGroups_Mutation(t *testing.T) {
+// Without the third group, stolen keys undo a true deposit.
+func TestResolveNeedsAllGroups_Mutation(t *testing.T) {
 	w := newWorld(t)
-	w.ex.Break(ledger.FaultOneGroupResolves)
+	w.ex.Break(ledger.FaultTwoGroupsResolve)
 	w.depositFor(0, w.user, 100)
 	w.settle(w.approvers...)
 	m := w.propose(w.user)[0]
 	m.Keep--
 	m.Take = ethOf(w.user, 100)
-	for _, k := range w.listeners[:quorum] {
+	for _, k := range append(w.approvers[:quorum:quorum], w.processor) {
 		w.must(k, m)
 	}
 	if got := w.balance(w.user, "ETH"); got != "" {
@@ -66,7 +66,7 @@ func TestUnorderedPayment_Mutation(t *testing.T) {
 // Without each of the three rules, the processor and the listeners take the funds of a user at once.
 func TestResolveNeedsTheApprovers_Mutation(t *testing.T) {
 	w := newLimitedWorld(t)
-	w.ex.Break(ledger.FaultResolveWithoutApprovers)
+	w.ex.Break(ledger.FaultTwoGroupsResolve)
 	if got := w.loot(w.burgle()); got != "90" {
 		t.Errorf("without the approvers, the thief has %s", got)
 	}

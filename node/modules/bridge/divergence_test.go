@@ -146,10 +146,15 @@ func (w *world) propose(loss *ethsig.PrivateKey) []ledger.ResolveMessage {
 	return votes
 }
 
-// decide has the processor and the approvers vote.
+// groupKeys returns a quorum of each group.
+func (w *world) groupKeys() [][]*ethsig.PrivateKey {
+	return [][]*ethsig.PrivateKey{w.listeners[:quorum], w.approvers[:quorum], {w.processor}}
+}
+
+// decide has all groups vote.
 func (w *world) decide(m ledger.ResolveMessage) {
 	w.Helper()
-	for _, k := range slices.Concat(w.approvers[:quorum], []*ethsig.PrivateKey{w.processor}) {
+	for _, k := range slices.Concat(w.groupKeys()...) {
 		w.must(k, m)
 	}
 	w.watch(slices.Concat(w.listeners, w.approvers)...)
@@ -339,19 +344,19 @@ func TestResolveInventedPayment(t *testing.T) {
 	w.wantExact()
 }
 
-// One group decides nothing, votes for different things do not add up, and a vote is for one history.
-func TestResolveNeedsTwoGroups(t *testing.T) {
+// Two groups decide nothing, votes for different things do not add up, and a vote is for one history.
+func TestResolveNeedsAllGroups(t *testing.T) {
 	w := newWorld(t)
 	w.settle(w.approvers...)
 	w.inventFor(w.user, 5)
 	m := w.propose(w.user)[0]
 	other := w.propose(w.processor)[0]
-	for _, k := range slices.Concat(w.listeners, w.approvers[:quorum-1]) {
+	for _, k := range slices.Concat(w.listeners, w.approvers) {
 		w.must(k, m)
 	}
 	w.must(w.processor, other)
 	if w.bridge().Resolutions != 0 {
-		t.Fatal("resolved without two groups")
+		t.Fatal("resolved without the third group")
 	}
 	w.inventFor(w.user, 5)
 	for key, want := range map[*ethsig.PrivateKey]string{w.user: "not a bridge signer", w.processor: "has changed"} {

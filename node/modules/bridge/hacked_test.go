@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
@@ -29,7 +30,7 @@ func (w *world) burgleWithRetiredApprovers() (thief *ethsig.PrivateKey) {
 	w.passDelay()
 	thief, m := w.prepareBurglary()
 	m.Keep = keep
-	for _, k := range slices.Concat(retired[:quorum], []*ethsig.PrivateKey{w.processor}) {
+	for _, k := range slices.Concat(retired[:quorum], w.listeners[:quorum], []*ethsig.PrivateKey{w.processor}) {
 		w.must(k, m)
 	}
 	w.rotate(w.approvers...)
@@ -52,18 +53,48 @@ type cutOff struct{ *world }
 
 func (cutOff) Ready() error { return errors.New("no leader") }
 
+// cutOffApprover returns the roles of an approver that work without the processors.
+func (w *world) cutOffApprover() (disputes, watches *loop) {
+	w.Helper()
+	cfg := w.roles("approver", w.approvers[0]).cfg
+	cfg.Chain = cutOff{w}
+	cfg.Links[0].Poll = 0
+	awake := slices.DeleteFunc(New(cfg).loops, (*loop).rests)
+	if len(awake) != 2 {
+		w.Fatalf("%d roles work", len(awake))
+	}
+	return awake[0], awake[1]
+}
+
 func TestWatcherNeedsNoProcessors(t *testing.T) {
 	w := newLimitedWorld(t)
 	w.rotateDirectly(testKey(t, 60), testKey(t, 61))
-	cfg := w.roles("approver", w.approvers[0]).cfg
-	cfg.Chain = cutOff{w}
-	awake := slices.DeleteFunc(New(cfg).loops, (*loop).rests)
-	if len(awake) != 1 {
-		t.Fatalf("%d roles work", len(awake))
+	_, l := w.cutOffApprover()
+	alarms := l.step.(*watcher)
+	if w.try(l); alarms.guard.Load().KeysAt == 0 || alarms.foreign.Load() != 1 {
+		t.Errorf("%d foreign calls, %+v", alarms.foreign.Load(), alarms.guard.Load())
 	}
-	w.try(awake[0])
-	if g := awake[0].step.(*watcher).guard.Load(); g.KeysAt == 0 {
-		t.Errorf("the watcher has %+v", g)
+	w.external.Skip(2 * time.Hour)
+	w.mine()
+	w.rotateDirectly(testKey(t, 60), testKey(t, 61))
+	if w.try(l); !alarms.keysDiffer.Load() {
+		t.Error("no alarm for the installed keys")
+	}
+}
+
+// An invented event and silent processors do not hide a theft.
+func TestDivergenceNeedsNoProcessors(t *testing.T) {
+	w := newLimitedWorld(t)
+	disputes, watches := w.cutOffApprover()
+	w.try(watches)
+	w.inventFor(w.user, 1)
+	w.steal(1, 50)
+	sent := w.submitted
+	if err := w.step(disputes); !errors.Is(err, ErrDiverged) || w.submitted != sent {
+		t.Errorf("%v after %d messages", err, w.submitted-sent)
+	}
+	if w.try(watches); watches.step.(*watcher).surplus.Load() != nil {
+		t.Error("the watcher reports a stale surplus")
 	}
 }
 

@@ -2,13 +2,16 @@ package bridge
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
@@ -146,5 +149,106 @@ func TestProposalFollowsTransfers(t *testing.T) {
 	votes, err := w.audit().Propose(t.Context(), accounts{w}, accountOf(fund))
 	if !errors.Is(err, ErrNotTraced) || !slices.Equal(votes[0].Take, want[:1]) {
 		t.Errorf("without blocks: %+v, %v", votes, err)
+	}
+}
+
+// thiefVotes returns a vote that erases the alarm, and one that undoes real events at the cost of a victim.
+func (w *world) thiefVotes(victim *ethsig.PrivateKey) []ledger.ResolveMessage {
+	b := w.bridge()
+	erase := ledger.ResolveMessage{
+		Bridge: testBridge, Resolutions: b.Resolutions, Events: b.Events, History: b.History, Keep: b.Events,
+	}
+	take := erase
+	take.Keep = 1
+	take.Take = ethOf(victim, 1)
+	return []ledger.ResolveMessage{erase, take}
+}
+
+func TestStolenKeysCannotResolve(t *testing.T) {
+	for honest := range 3 {
+		w := newLimitedWorld(t)
+		w.steal(1, 5)
+		w.settle()
+		for _, m := range w.thiefVotes(w.user) {
+			for _, k := range slices.Concat(slices.Delete(w.groupKeys(), honest, honest+1)...) {
+				w.must(k, m)
+			}
+		}
+		w.wantAlarm("after the votes of two groups", 1, 5)
+		w.resolve(w.user)
+		w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "995"})
+		w.wantExact()
+	}
+}
+
+func TestBrokenTokenHidesNoOtherAsset(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.steal(1, 5)
+	call := fmt.Sprintf("%x", contract.BalanceOf(w.bridge().Contract))
+	w.withProvider("eth_call", func(params string) any {
+		if strings.Contains(params, call) {
+			return "0x"
+		}
+		return nil
+	}, func() {
+		w.wantAlarm("with a broken token", 1, 5)
+		w.settle()
+		w.resolve(w.user)
+		if a := w.audit(); !a.Backed || !a.Assets[1].Unreadable || w.bridge().Stopped() {
+			t.Errorf("%+v", a)
+		}
+	})
+}
+
+// Liars invent a loss, a deposit that covers it, and a deposit for themselves.
+func TestProposalIgnoresBurntCredits(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.takeAllForALoss()
+	thief := testKey(t, 70)
+	w.lie(ledger.Event{Kind: ledger.KindDone, Withdrawal: 2, Paid: true, Amount: chain.NewAmount(500)})
+	w.inventFor(w.user, 500)
+	w.inventFor(thief, 500)
+	w.resolve(w.user)
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "995", thief: ""})
+	w.wantExact()
+
+	w.must(w.user, ethWithdrawal(w.user, 1))
+	w.steal(2, 500)
+	if m := w.watchContract(); m["bridge_foreign_orders"] != 1 {
+		t.Errorf("a theft waits under the skipped number: %v", m)
+	}
+}
+
+// Calls that pay nothing push no theft out of an audit.
+func TestAuditListsAllUnorderedPayments(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.steal(1, 5)
+	w.depositFor(0, w.user, 1)
+	w.settle()
+	early := w.propose(testKey(t, 72))[0]
+	for i := range uint64(ledger.MaxListed + 1) {
+		w.steal(2+i, 0)
+	}
+	w.settle()
+	w.decide(early)
+	if n := len(w.audit().Unordered); n != ledger.MaxListed+2 {
+		t.Errorf("%d payments", n)
+	}
+}
+
+func TestWatcherNeedsNoBackupProvider(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.changeLink = func(l *Link) { l.Providers = &evm.Config{URLs: []string{w.url, "http://127.0.0.1:1"}} }
+	w.steal(1, 5)
+	w.wantAlarm("with a dead backup", 1, 5)
+}
+
+func TestAlarmNeedsNoProvider(t *testing.T) {
+	alarms := watcher{link: &Link{}}
+	alarms.unordered.Store(1)
+	metrics := map[string]float64{}
+	alarms.collect(func(name, _ string, v float64, _ string) { metrics[name] = v })
+	if metrics["bridge_unordered_payments"] != 1 {
+		t.Error(metrics)
 	}
 }

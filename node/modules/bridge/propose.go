@@ -168,7 +168,8 @@ func (p *proposal) traceCredits(ctx context.Context, d *Divergence) error {
 	var claims []claim
 	for _, r := range d.OnChain {
 		p.books.BookUndone(config, r)
-		if c := r.Credit(config); !c.Amount.IsZero() {
+		// The chain may have burnt a credit of its loss account. A claim would take real funds, and spare a thief.
+		if c := r.Credit(config); !c.Amount.IsZero() && c.Account.String() != p.audit.count.Bridge.LossAccount {
 			claims = append(claims, claim{p.holder(c.Account, c.Asset), c.Amount.Big()})
 		}
 	}

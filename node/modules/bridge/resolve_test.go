@@ -221,7 +221,7 @@ func TestResolveWithAnUnusedToken(t *testing.T) {
 		Bridge: testBridge, History: w.bridge().History, Keep: w.bridge().Events - 1, LossAccount: accountOf(w.user),
 		Events: w.bridge().Events, Take: ethOf(w.user, 5),
 	}
-	for _, k := range append(w.approvers[:quorum:quorum], w.processor) {
+	for _, k := range slices.Concat(w.groupKeys()...) {
 		w.must(k, m)
 	}
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: ""})

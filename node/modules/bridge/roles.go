@@ -127,7 +127,7 @@ func New(cfg Config) *Roles {
 		link := new(cfg.Links[i])
 		add := func(role string, s stepper) {
 			r.loops = append(r.loops, &loop{
-				role: role, link: link, chain: cfg.Chain, step: s, checked: skipsCheck(s),
+				role: role, link: link, chain: cfg.Chain, step: s, checked: raisesAlarms(s),
 				log: cfg.Logger.With().Str("role", role).Str("bridge", link.Name).Logger(),
 			})
 			link = new(cfg.Links[i]) // each loop has its own, see connect
@@ -145,10 +145,10 @@ func New(cfg Config) *Roles {
 			})
 		}
 		if v := cfg.Listener; v != nil {
-			add("listener-dispute", &disputer{link: link, voter: v})
+			add("listener-dispute", &disputer{link: link, chain: cfg.Chain, voter: v})
 		}
 		if v := cfg.Approver; v != nil {
-			add("approver-dispute", &disputer{link: link, voter: v})
+			add("approver-dispute", &disputer{link: link, chain: cfg.Chain, voter: v})
 		}
 		add("watcher", &watcher{
 			link: link, chain: cfg.Chain, voter: cmp.Or(cfg.Listener, cfg.Approver),
@@ -242,11 +242,8 @@ func (l *loop) run(ctx context.Context) {
 	}
 }
 
-// rests reports whether the role waits until the node is ready. A watcher does not: hacked processors could cut it off.
-func (l *loop) rests() bool {
-	_, watches := l.step.(*watcher)
-	return !watches && l.chain.Ready() != nil
-}
+// rests reports whether the role waits until the node is ready.
+func (l *loop) rests() bool { return !raisesAlarms(l.step) && l.chain.Ready() != nil }
 
 // stepTimeout bounds a step, so that one that waits for other nodes is reported.
 const stepTimeout = time.Minute
@@ -283,6 +280,9 @@ func (l *loop) connect(b *ledger.Bridge) (err error) {
 		return nil
 	}
 	cfg := *l.link.Providers
+	if raisesAlarms(l.step) && len(cfg.URLs) > 1 { // a submitter's backups may be down
+		cfg.URLs = cfg.URLs[:1]
+	}
 	cfg.ChainID = b.ChainID
 	cfg.Contract = b.Contract
 	if l.client, err = evm.New(cfg); err == nil {
@@ -297,9 +297,9 @@ func (l *loop) closeClient() {
 	}
 }
 
-// skipsCheck reports whether a role runs without [External.Check]. A divergence may be the reason why the check fails,
-// and a contract with other keys needs watching most.
-func skipsCheck(s stepper) bool {
+// raisesAlarms reports whether a role runs without [External.Check], and on a node that is not ready. A divergence or
+// other keys may be the reason why the check fails, and hacked processors can cut the node off.
+func raisesAlarms(s stepper) bool {
 	switch s.(type) {
 	case *disputer, *watcher:
 		return true

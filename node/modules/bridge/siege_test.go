@@ -254,7 +254,7 @@ func (s *siege) resume() {
 // vote repeats a vote until the listed amounts have arrived in their accounts, or nothing is missing any more.
 func (s *siege) vote(m ledger.ResolveMessage) {
 	for try := range 50 {
-		for _, k := range append(slices.Clone(s.approvers[1:]), s.processor) {
+		for _, k := range append(slices.Concat(s.listeners[1:], s.approvers[1:]), s.processor) {
 			s.attempt(k, m)
 		}
 		s.workFrom(0)
@@ -404,12 +404,21 @@ func (s *siege) wantLoss(effect string, amount uint64) {
 	}
 }
 
-// rob has the burglar use a number near that of the next withdrawal.
+// rob has the burglar use a number near that of the next withdrawal, and vote with the same keys.
 func (s *siege) rob(amount uint64) {
 	before := s.number(s.held(ethsig.Address{}, burglar))
 	s.steal(s.bridge().NextWithdrawal-1+amount%3, amount/4)
 	s.burgled = true
 	s.wantLoss(sawTheft, s.number(s.held(ethsig.Address{}, burglar))-before)
+	b := s.bridge()
+	for _, m := range s.thiefVotes(s.users[0]) {
+		for _, k := range slices.Concat(s.groupKeys()[1:]...) {
+			s.attempt(k, m)
+		}
+	}
+	if s.bridge().Resolutions != b.Resolutions {
+		s.Fatal("B21: two groups have resolved")
+	}
 }
 
 // loseBlocks restores the chain from a backup that lacks a withdrawal, which may be paid.

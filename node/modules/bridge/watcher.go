@@ -34,7 +34,7 @@ type watcher struct {
 	readAt  time.Time // of waiting
 
 	unordered atomic.Int64                       // counts the payments that the chain did not order
-	surplus   atomic.Pointer[map[string]float64] // by asset, nil before the first answer
+	surplus   atomic.Pointer[map[string]float64] // by asset, nil while it is unknown
 	backlog   backlog
 	countedAt time.Time // of surplus
 	// unknown has the payments in the backlog without a withdrawal in this node's state. The first one has been the
@@ -77,9 +77,7 @@ func (w *watcher) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) 
 	if time.Since(w.countedAt) >= pollsPerCount*w.link.Poll {
 		err = w.compareHoldings(ctx, b, st)
 	}
-	if w.chain.Ready() == nil { // an old state lacks honest signed calls and keys
-		err = errors.Join(err, w.compareOrders(ctx, b, st), w.compareKeys(ctx, b, st), w.activateKeys(ctx, st))
-	}
+	err = errors.Join(err, w.compareOrders(ctx, b, st), w.compareKeys(ctx, b, st), w.activateKeys(ctx, st))
 	return pause{poll: true}, err
 }
 
@@ -91,7 +89,8 @@ func (w *watcher) compareHoldings(ctx context.Context, b *ledger.Bridge, st *led
 		return fmt.Errorf("read the contract's holdings: %w", err)
 	}
 	switch err := w.backlog.read(ctx, w.link.External, b.Events, b.History, b.Start, held); {
-	case errors.Is(err, errChanged) && w.chain.Ready() == nil:
+	case errors.Is(err, errChanged):
+		w.surplus.Store(nil)
 		return nil // a fork, a provider that is behind, or a divergence, which the disputers report
 	case err != nil:
 		return err
@@ -155,9 +154,12 @@ func (w *watcher) compareOrders(ctx context.Context, b *ledger.Bridge, st *ledge
 		if err != nil {
 			return err
 		}
-		closed := open == nil && h.Withdrawal > 0 && h.Withdrawal < b.NextWithdrawal // since the logs were read
+		end, err := st.WithdrawalEnd(b.Name, h.Withdrawal) // since the logs were read
+		if err != nil {
+			return err
+		}
 		same := open != nil && !open.Void && open.Token == h.Token && open.To == h.To && open.Amount == h.Amount
-		if !closed && !same {
+		if end == nil && !same {
 			foreign++
 		}
 	}
@@ -207,7 +209,7 @@ func (w *watcher) compareKeys(ctx context.Context, b *ledger.Bridge, st *ledger.
 // activateKeys comes last in a step: hacked processors must not keep the watcher from the contract.
 func (w *watcher) activateKeys(ctx context.Context, st *ledger.State) error {
 	pending, err := st.PendingKeys()
-	if err == nil && pending != nil && w.voter != nil && time.Now().After(pending.Due) {
+	if err == nil && pending != nil && w.voter != nil && w.chain.Ready() == nil && time.Now().After(pending.Due) {
 		err = send(ctx, w.voter.Sender, ledger.ActivateKeysMessage{})
 	}
 	if err != nil && !redundant(err) {
@@ -218,6 +220,8 @@ func (w *watcher) activateKeys(ctx context.Context, st *ledger.State) error {
 
 // collect reports the metrics of the contract.
 func (w *watcher) collect(gauge func(name, help string, v float64, bridge string)) {
+	gauge("bridge_unordered_payments", "Payments of the contract that the chain did not order, until a resolution.",
+		float64(w.unordered.Load()), w.link.Name)
 	g := w.guard.Load()
 	if g == nil {
 		return
@@ -237,8 +241,6 @@ func (w *watcher) collect(gauge func(name, help string, v float64, bridge string
 		waiting(g.KeysAt), w.link.Name)
 	gauge("bridge_foreign_orders", "Signed calls that wait in the contract, and that the chain does not have.",
 		float64(w.foreign.Load()), w.link.Name)
-	gauge("bridge_unordered_payments", "Payments of the contract that the chain did not order, until a resolution.",
-		float64(w.unordered.Load()), w.link.Name)
 	gauge("bridge_keys_differ", "1 while the contract has a version of the keys that the chain does not have.",
 		oneIf(w.keysDiffer.Load()), w.link.Name)
 }

@@ -38,7 +38,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: baton, bridge: eth, severity: critical}
             exp_annotations:
-              summary: "Two groups have decided a resolution of eth"
+              summary: "The groups have decided a resolution of eth"
               description: "Unless it is yours, keys are stolen: run `baton bridge direct pause`."
   - interval: 1m
     input_series:
@@ -106,7 +106,7 @@ tests:
           - exp_labels: {job: baton, bridge: eth, instance: a, severity: critical}
             exp_annotations:
               summary: "a sees other events in the contract of eth than the chain has"
-              description: "`baton bridge audit` names the event. If only this node sees it, check its provider."
+              description: "This can hide a theft. Unless `baton bridge audit` passes, run `baton bridge direct pause`."
   - interval: 1m
     input_series:
       - series: 'baton_bridge_stopped{job="baton", instance="a", bridge="eth"}'

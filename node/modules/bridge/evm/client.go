@@ -192,6 +192,15 @@ func agree[T any](ctx context.Context, c *Client, ask func(*provider) (T, error)
 	return first, nil
 }
 
+// agreeOnNewest is agree for a question about the newest block, final or not.
+func agreeOnNewest[T any](ctx context.Context, c *Client, ask func(*provider, uint64) (T, error)) (none T, _ error) {
+	head, err := c.newest(ctx, finality{tag: latest})
+	if err != nil {
+		return none, err
+	}
+	return agree(ctx, c, func(p *provider) (T, error) { return ask(p, head) })
+}
+
 // newest returns the newest block that is final for any provider, as soon as it is final for all. With an older
 // block, one provider could hide recent events.
 func (c *Client) newest(ctx context.Context, f finality) (newest uint64, err error) {

@@ -347,3 +347,17 @@ func TestProviderReconnects(t *testing.T) {
 		t.Errorf("first %v, then %v", before, err)
 	}
 }
+
+func TestSignersAskEveryProvider(t *testing.T) {
+	w := newWorld(t)
+	liar := func(words int) *evm.Client {
+		lie := answer(`"0x` + strings.Repeat(fmt.Sprintf("%064x", 7), words) + `"`)
+		return w.client(evm.Config{URLs: []string{w.provider(on("eth_call", lie)).url, w.url}})
+	}
+	if round, err := liar(6).AgreedRound(t.Context(), ledger.EmergencyPause); !errors.Is(err, evm.ErrProvidersDiffer) {
+		t.Errorf("%d, %v", round, err)
+	}
+	if keys, err := liar(1).AgreedKeys(t.Context()); !errors.Is(err, evm.ErrProvidersDiffer) {
+		t.Errorf("%+v, %v", keys, err)
+	}
+}

@@ -52,11 +52,7 @@ func (c *Client) guardState(ctx context.Context, p *provider, block any) (GuardS
 // Waiting returns the signed calls that wait in the newest block, final or not. It reads all logs since the last time
 // that none did.
 func (c *Client) Waiting(ctx context.Context) (contract.Waiting, error) {
-	head, err := c.newest(ctx, finality{tag: latest})
-	if err != nil {
-		return contract.Waiting{}, err
-	}
-	return agree(ctx, c, func(p *provider) (w contract.Waiting, err error) {
+	return agreeOnNewest(ctx, c, func(p *provider, head uint64) (w contract.Waiting, err error) {
 		g, err := c.guardState(ctx, p, ethwire.Quantity(head))
 		if err != nil || g.HeldUntil == 0 && g.KeysAt == 0 {
 			return w, err
@@ -86,11 +82,31 @@ type Keys struct {
 // Keys reads the newest block, final or not.
 func (c *Client) Keys(ctx context.Context) (k Keys, err error) {
 	err = c.try(ctx, func(p *provider) error {
-		w, err := p.views(ctx, c.config.Contract, latest, "version", "sets")
-		k = Keys{Version: w.Uint(0), Hash: w.Word(1)}
-		return checked(w, err)
+		k, err = c.keys(ctx, p, latest)
+		return err
 	})
 	return k, err
+}
+
+func (c *Client) keys(ctx context.Context, p *provider, block any) (Keys, error) {
+	w, err := p.views(ctx, c.config.Contract, block, "version", "sets")
+	k := Keys{Version: w.Uint(0), Hash: w.Word(1)}
+	return k, checked(w, err)
+}
+
+// AgreedKeys is [Client.Keys] for a signer: all providers must give the same answer (PROTOCOL B25).
+func (c *Client) AgreedKeys(ctx context.Context) (Keys, error) {
+	return agreeOnNewest(ctx, c, func(p *provider, head uint64) (Keys, error) {
+		return c.keys(ctx, p, ethwire.Quantity(head))
+	})
+}
+
+// AgreedRound is [GuardState.Round] for a signer: all providers must give the same answer (PROTOCOL B25).
+func (c *Client) AgreedRound(ctx context.Context, action ledger.EmergencyAction) (uint64, error) {
+	return agreeOnNewest(ctx, c, func(p *provider, head uint64) (uint64, error) {
+		g, err := c.guardState(ctx, p, ethwire.Quantity(head))
+		return g.Round(action), err
+	})
 }
 
 // Guard sends a signed call to pause, resume or stop. Repeat it as [Client.Relay], until the round has passed.

@@ -151,22 +151,24 @@ type Holdings struct {
 	// Events and History are the id of the newest event, and the running hash.
 	Events  uint64
 	History [32]byte
-	// Amounts are those that the contract holds, by token.
+	// Amounts are those that the contract holds, by token. A token whose call fails is absent, and so counts as 0: it
+	// must not hide the other assets.
 	Amounts map[ethsig.Address]chain.Amount
 }
 
 // Holdings reads all values after the same block. With the final events up to [Holdings.Events], they show whether the
 // baton chain's assets are backed.
 func (c *Client) Holdings(ctx context.Context, tokens []ethsig.Address) (*Holdings, error) {
-	head, err := c.newest(ctx, finality{tag: latest})
-	if err != nil {
-		return nil, err
-	}
-	return agree(ctx, c, func(p *provider) (*Holdings, error) {
+	return agreeOnNewest(ctx, c, func(p *provider, head uint64) (*Holdings, error) {
 		all, err := c.history(ctx, p, math.MaxUint64, head)
 		h := &Holdings{Block: head, Events: all.Events, History: all.Hash, Amounts: map[ethsig.Address]chain.Amount{}}
 		for i := 0; i < len(tokens) && err == nil; i++ {
-			h.Amounts[tokens[i]], err = p.balance(ctx, tokens[i], c.config.Contract, ethwire.Quantity(head))
+			amount, failed := p.balance(ctx, tokens[i], c.config.Contract, ethwire.Quantity(head))
+			if failed == nil {
+				h.Amounts[tokens[i]] = amount
+			} else if tokens[i].IsZero() || ctx.Err() != nil {
+				err = failed
+			}
 		}
 		return h, err
 	})

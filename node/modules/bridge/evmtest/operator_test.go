@@ -148,7 +148,7 @@ func (r *raid) plan(loss *ethsig.PrivateKey) string {
 
 func (r *raid) decide(plan string, earlier int) {
 	r.Helper()
-	for _, n := range r.payers() {
+	for _, n := range append(r.payers(), r.listener) {
 		r.run(r.command("resolve", "--plan", plan, "--key", keyFile(n), "--earlier", strconv.Itoa(earlier))...)
 	}
 }

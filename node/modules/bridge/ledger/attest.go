@@ -168,7 +168,7 @@ func (ex *execution) executeBridgeEvent(b *Config, p *bridgeProgress, r *Record)
 func (ex *execution) endWithdrawal(b *Config, r *Record) error {
 	e := &r.Event
 	w := r.Withdrawal(b)
-	if b.ordered(w, e) {
+	if !r.Unordered(b) {
 		r.feeForwarded = ex.forwardFee(b, w, e.Payer)
 	} else if err := ex.bookUnordered(b, e); err != nil {
 		return err

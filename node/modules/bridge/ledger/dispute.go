@@ -27,7 +27,7 @@ const (
 	EventStopped   = "bridge.stopped"   // the assets of a bridge no longer move
 	EventContinued = "bridge.continued" // they move again
 	EventReopened  = "bridge.reopened"  // the end of a withdrawal is undone; with [BridgeEventFields]
-	EventResolved  = "bridge.resolved"  // two of three groups have decided about a divergence
+	EventResolved  = "bridge.resolved"  // all three groups have decided about a divergence
 	EventUnordered = "bridge.unordered" // the contract has executed a signed call that the chain did not order
 )
 
@@ -49,7 +49,7 @@ type Divergence struct {
 	Resolutions uint64        `json:"resolutions,omitempty"`
 	Votes       []ResolveVote `json:"votes,omitempty"`
 	// Unordered has the events of payments that the chain did not order, and that no resolution has examined: the
-	// newest 256 (PROTOCOL B24).
+	// oldest one and the newest 255 (PROTOCOL B24). The journal has those in between.
 	Unordered []uint64 `json:"unordered,omitempty"`
 	// Missing is the loss that nothing has covered yet, by asset. Deposits to LossAccount cover it. It is negative if a
 	// fork has removed a payment whose loss was covered.

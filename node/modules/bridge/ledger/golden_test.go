@@ -102,7 +102,7 @@ func (r *transcript) divergence() {
 	r.send(ResolveMessage{
 		Bridge: "eth", Events: 7, History: r.bridge().History, Keep: 2, LossAccount: feeAccount,
 		Void: []uint64{r.bridge().NextWithdrawal - 1}, Take: []Holding{{thief.pub, "ETH", chain.NewAmount(200)}},
-	}, r.twoGroups()...)
+	}, append(r.twoGroups(), r.listeners[:2]...)...)
 	r.send(DisputeMessage{"eth", 1, false}, r.approvers[:2]...)
 	sets := r.s.Sets(r.bridge())
 	r.events(deposit(3, thief.pub, ethsig.Address{}, 1000), deposit(4, feeAccount, ethsig.Address{}, 1000),

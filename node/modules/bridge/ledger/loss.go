@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"math/big"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
@@ -26,10 +27,10 @@ type unorderedFields struct {
 	Paid       bool           `json:"paid"`
 }
 
-// ordered reports whether an event is that of a signed call for the withdrawal, which may be nil. A void withdrawal
-// has two such calls.
-func (b *Config) ordered(w *Withdrawal, e *Event) bool {
-	return w != nil && (w.Orders(e) || w.payment(b).Orders(e))
+// Unordered reports whether the event ends a signed call that no withdrawal has ordered. A void withdrawal orders two.
+func (r *Record) Unordered(b *Config) bool {
+	w := r.Withdrawal(b)
+	return r.Event.Kind == KindDone && (w == nil || !w.Orders(&r.Event) && !w.payment(b).Orders(&r.Event))
 }
 
 // bookUnordered stops the bridge, and books what the contract has paid as missing (PROTOCOL B24).
@@ -40,7 +41,9 @@ func (ex *execution) bookUnordered(b *Config, e *Event) error {
 	}
 	ex.Emit(EventUnordered, unorderedFields{b.Name, e.Withdrawal, e.Token, e.To, e.Amount, e.Paid})
 	t.Unordered = append(t.Unordered, e.ID)
-	t.Unordered = t.Unordered[max(0, len(t.Unordered)-maxBridgeItems):]
+	if len(t.Unordered) > MaxListed {
+		t.Unordered = slices.Delete(t.Unordered, 1, 2)
+	}
 	if a := b.token(e.Token); a != nil && e.Paid {
 		t.addMissing(a.Asset, e.Amount.Big())
 	}
@@ -51,7 +54,7 @@ func (ex *execution) bookUnordered(b *Config, e *Event) error {
 func (t *Divergence) BookUndone(b *Config, r *Record) {
 	credit := r.Credit(b)
 	t.addMissing(credit.Asset, credit.Amount.Big())
-	if a := b.token(r.Event.Token); a != nil && r.Event.Paid && !b.ordered(r.Withdrawal(b), &r.Event) {
+	if a := b.token(r.Event.Token); a != nil && r.Event.Paid && r.Unordered(b) {
 		t.addMissing(a.Asset, negative(r.Event.Amount))
 	}
 }
@@ -69,6 +72,7 @@ func (ex *execution) skipUsedNumbers(b *Config, p *bridgeProgress) error {
 		if err != nil || !used {
 			return err
 		}
+		ex.Charge(1)
 		p.nextWithdrawal++
 	}
 }

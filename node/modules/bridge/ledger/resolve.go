@@ -21,8 +21,8 @@ const (
 	MaxListed = maxBridgeItems
 )
 
-// ResolveMessage is a vote to end the stop of a bridge. It takes effect when two of three groups have sent the same
-// message (PROTOCOL B21). On a bridge with a delay, the approvers must be one of them (B28).
+// ResolveMessage is a vote to end the stop of a bridge. It takes effect when all three groups have sent the same
+// message (PROTOCOL B21).
 type ResolveMessage struct {
 	Bridge string `json:"bridge"`
 	// Resolutions is the number of earlier ones.
@@ -63,7 +63,7 @@ func decodeResolve(f *chain.Fields) (chain.ModuleMessage, error) {
 	return &m, err
 }
 
-// Execute records a vote, and resolves the divergence when enough groups agree.
+// Execute records a vote, and resolves the divergence when all groups agree.
 func (m *ResolveMessage) Execute(h chain.Host) error {
 	ex := &execution{Host: h}
 	now, b, err := ex.bridge(m.Bridge)
@@ -90,7 +90,7 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 		return err
 	}
 	agree := now.agreeing(voters)
-	if agree < 2 || b.Delay > 0 && !hasQuorum(&now.approvers, voters) {
+	if agree < 3 {
 		return ex.setDivergence(b, t)
 	}
 	if err := m.apply(ex, b, p, t); err != nil {
@@ -170,7 +170,9 @@ func (m *ResolveMessage) apply(ex *execution, b *Config, p *bridgeProgress, t *D
 	t.Resolutions++
 	t.Votes = nil
 	t.LossAccount = m.LossAccount
-	t.Unordered = slices.DeleteFunc(t.Unordered, func(id uint64) bool { return id <= m.Events })
+	if len(t.Unordered) < MaxListed || t.Unordered[1] <= m.Events { // otherwise the vote ends in the gap of a full list
+		t.Unordered = slices.DeleteFunc(t.Unordered, func(id uint64) bool { return id <= m.Events })
+	}
 	ex.Emit(EventResolved, resolvedFields{m.Bridge, m.Keep, m.Events - m.Keep, m.LossAccount})
 	// Pending votes may continue a wrong history. Honest listeners send theirs again.
 	if err := ex.deleteAll(bridgeKey(b.Name + bridgeEvents)); err != nil {
