@@ -4,7 +4,7 @@
 //   - config.json, one for each node: [Program.Load] reads it with viper, applies the environment and validates the
 //     result.
 //   - genesis.json, one for each chain: [Program.LoadGenesis].
-//   - Key files, one Ed25519 key each: [Program.LoadKey] and [WriteKey]. Gossip keys: [Config.GossipKeys].
+//   - Key files, one Ed25519 key each: [Program.LoadKey] and [WriteKey].
 //
 // [Program.Open] reads all files of one node and checks them against each other. `baton run` and `baton config check`
 // both use it. [Config.Encode] is the one form in which a config.json is written, and [Program.Edit] changes a file.

@@ -205,11 +205,9 @@ func (s Service) readPrivate(path string, limit int64) ([]byte, error) {
 	return readAll(f, path, limit)
 }
 
-// GossipKeys returns the keys of raftify.encrypt, or nil if it is empty. The first one encrypts, and the others are
+// gossipKeys returns the keys of raftify.encrypt, or nil if it is empty. The first one encrypts, and the others are
 // accepted during a change of the key. The path of a key file is relative to the directory of config.json. Only its
 // owner may read the file, and it may be encrypted.
-func (c *Config) GossipKeys() ([][]byte, error) { return c.gossipKeys(c.secrets()) }
-
 func (c *Config) gossipKeys(s *secrets) (keys [][]byte, err error) {
 	text := c.Raftify.Encrypt
 	if text == "" {

@@ -104,7 +104,7 @@ func TestGossipKey(t *testing.T) {
 		"":          "", strings.Repeat("ab", 16): "", "file:" + filepath.Join(dir, "good.key"): "",
 	} {
 		cfg.Raftify.Encrypt = encrypt
-		key, err := cfg.GossipKeys()
+		key, err := cfg.gossipKeys(cfg.secrets())
 		if want == "" && (err != nil || (encrypt != "" && len(key) != 1)) {
 			t.Errorf("%q: %x, %v", encrypt, key, err)
 		}

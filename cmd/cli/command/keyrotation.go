@@ -204,8 +204,8 @@ func newKeyExportCmd(p *Program) *cobra.Command {
 		Use: "export-processor --out FILE", Short: "Write the present processor key to a file",
 		Args: cobra.NoArgs,
 		Long: "export-processor writes the newest processor key that a node has signed with. The node may run or\n" +
-			"not. Put the file in the place of keys/processor.json in the backup of each node's files. After the\n" +
-			"loss of all machines, a backup with an older key needs the root key. The file is encrypted if the\n" +
+			"not. Put the file in the place of keys/processor.json at a second site (SECOND-SITE.md). A\n" +
+			"recovery with an older key needs the root key. The file is encrypted if the\n" +
 			"node's own file is. A node that was stopped may have missed a rotation: compare the printed key\n" +
 			"with /v1/keys.",
 		RunE: func(cmd *cobra.Command, _ []string) error {

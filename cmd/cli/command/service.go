@@ -171,7 +171,8 @@ func checkSandbox(c *config.Config, read, write []string) error {
 		slices.Contains(s.Words("CapabilityBoundingSet"), bind)
 	if port := privilegedPort(c); port > 0 && !mayBind && s.Value("User") != "" {
 		forbidden = append(forbidden, fmt.Sprint("listen on port ", port))
-		lines = append(lines, "[Service]", "AmbientCapabilities="+bind, "CapabilityBoundingSet="+bind, "PrivateUsers=no")
+		lines = append(lines, "[Service]", "AmbientCapabilities="+bind, "CapabilityBoundingSet="+bind,
+			"PrivateUsers=no")
 	}
 	if len(lines) == 0 {
 		return errors.Join(errs...)
