@@ -34,8 +34,8 @@ groups:
         expr: max by (job, bridge) (baton_bridge_new_keys_seconds) > 0
         labels: {severity: critical}
         annotations:
-          summary: "New keys wait in the contract of {{ $labels.bridge }}"
-          description: "Check them with `baton bridge waiting`. Two groups can take them back until the delay ends."
+          summary: "New keys or a change wait for the bridge {{ $labels.bridge }}"
+          description: "Check them with `baton bridge status` and `waiting`. Two groups can take them back in the delay."
       - alert: BatonBridgeForeignOrder
         expr: max by (job, bridge) (baton_bridge_foreign_orders) > 0
         for: 2m

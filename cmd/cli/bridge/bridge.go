@@ -378,7 +378,7 @@ func newBridgeRotateCmd(p *command.Program) *cobra.Command {
 			for i := range now.Bridges { // a refusal would let lying listeners prevent their replacement
 				if b := &now.Bridges[i]; b.Version > now.Version {
 					cmd.PrintErrf("warning: the contract of %s has used this version, so the vote cannot reach it: "+
-						"vote only for the keys that it has\n", b.Name)
+						"unless the listeners lie, vote only for the keys that it has\n", b.Name)
 				}
 			}
 			cmd.PrintErr(quorumWarning(file.Approvers.Quorum, len(file.Approvers.PublicKeys)))

@@ -182,6 +182,16 @@ func (w *world) rotateDirectly(approvers ...*ethsig.PrivateKey) {
 	w.mine()
 }
 
+// A thief uses a version up in the contract, so that its vote for that version is never announced there.
+func TestKeysThatWaitOnlyOnTheChain(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.rotateDirectly(w.approvers...)
+	w.check(w.change(&ledger.Change{Delay: 1}))
+	if m := w.watchAs("submitter", devchain.Key(3)); m["bridge_keys_differ"] != 1 || m["bridge_new_keys_seconds"] == 0 {
+		t.Error(m)
+	}
+}
+
 // The chains can come to other keys or versions. The watcher reports that, and the repairs of the guide work.
 func TestKeysThatDiffer(t *testing.T) {
 	w := newLimitedWorld(t)

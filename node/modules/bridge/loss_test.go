@@ -219,6 +219,16 @@ func TestProposalIgnoresBurntCredits(t *testing.T) {
 	}
 }
 
+// An earlier loss account keeps no invented credit.
+func TestProposalClaimsFromAnEarlierLossAccount(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.takeAllForALoss()
+	w.inventFor(w.user, 500)
+	w.resolve(testKey(t, 70))
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "995"})
+	w.wantExact()
+}
+
 // Calls that pay nothing push no theft out of an audit.
 func TestAuditListsAllUnorderedPayments(t *testing.T) {
 	w := newLimitedWorld(t)

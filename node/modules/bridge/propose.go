@@ -165,14 +165,22 @@ func (p *proposal) traceCredits(ctx context.Context, d *Divergence) error {
 		c := (&ledger.Record{Event: e, Credited: e.Account}).Credit(config)
 		add(&p.holder(c.Account, c.Asset).arriving, c.Amount)
 	}
-	var claims []claim
+	var claims, last []claim
 	for _, r := range d.OnChain {
 		p.books.BookUndone(config, r)
-		// The chain may have burnt a credit of its loss account. A claim would take real funds, and spare a thief.
-		if c := r.Credit(config); !c.Amount.IsZero() && c.Account.String() != p.audit.count.Bridge.LossAccount {
+		switch c := r.Credit(config); {
+		case c.Amount.IsZero():
+		case c.Account.String() == p.audit.count.Bridge.LossAccount: // the chain may have burnt this credit
+			last = append(last, claim{p.holder(c.Account, c.Asset), c.Amount.Big()})
+		default:
 			claims = append(claims, claim{p.holder(c.Account, c.Asset), c.Amount.Big()})
 		}
 	}
+	return cmp.Or(p.collect(ctx, claims), p.collect(ctx, last))
+}
+
+// collect takes each claim from its holder, and the rest from the receivers of that holder's transfers.
+func (p *proposal) collect(ctx context.Context, claims []claim) error {
 	for ; len(claims) > 0; claims = claims[1:] {
 		h := claims[0].to
 		rest := claims[0].amount

@@ -26,7 +26,8 @@ type watcher struct {
 	voter *Voter // nil on a submitter
 	log   zerolog.Logger
 
-	guard      atomic.Pointer[evm.GuardState] // nil before the first answer
+	guard      atomic.Pointer[evm.GuardState]     // nil before the first answer
+	pending    atomic.Pointer[ledger.PendingKeys] // those that wait on the chain, or nil
 	keysDiffer atomic.Bool
 	foreign    atomic.Int64 // counts the signed calls in waiting that the chain does not have
 
@@ -55,6 +56,11 @@ const pollsBehind = 15
 
 func (w *watcher) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
 	w.countUnordered(b) // needs no provider
+	pending, err := st.PendingKeys()
+	if err != nil {
+		return pause{}, err
+	}
+	w.pending.Store(pending)
 	now, err := w.link.External.GuardState(ctx)
 	if err != nil {
 		return pause{}, fmt.Errorf("ask for pauses and delays: %w", err)
@@ -77,7 +83,7 @@ func (w *watcher) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) 
 	if time.Since(w.countedAt) >= pollsPerCount*w.link.Poll {
 		err = w.compareHoldings(ctx, b, st)
 	}
-	err = errors.Join(err, w.compareOrders(ctx, b, st), w.compareKeys(ctx, b, st), w.activateKeys(ctx, st))
+	err = errors.Join(err, w.compareOrders(ctx, b, st), w.compareKeys(ctx, b, st), w.activateKeys(ctx))
 	return pause{poll: true}, err
 }
 
@@ -189,12 +195,9 @@ func (w *watcher) compareKeys(ctx context.Context, b *ledger.Bridge, st *ledger.
 	if err != nil {
 		return fmt.Errorf("read the contract's keys: %w", err)
 	}
-	pending, err := st.PendingKeys()
-	if err != nil {
-		return err
-	}
+	pending := w.pending.Load()
 	newest := st.KeysVersion()
-	if pending != nil && pending.Keys.Change != nil && pending.Keys.Change.Bridge != w.link.Name {
+	if pending != nil && pending.Keys.Call(&b.Config).Sets.Hash() == sets.Hash() {
 		// For this contract, the change of another bridge is a signed call for the present keys, which does not wait.
 		newest++
 	}
@@ -207,9 +210,9 @@ func (w *watcher) compareKeys(ctx context.Context, b *ledger.Bridge, st *ledger.
 }
 
 // activateKeys comes last in a step: hacked processors must not keep the watcher from the contract.
-func (w *watcher) activateKeys(ctx context.Context, st *ledger.State) error {
-	pending, err := st.PendingKeys()
-	if err == nil && pending != nil && w.voter != nil && w.chain.Ready() == nil && time.Now().After(pending.Due) {
+func (w *watcher) activateKeys(ctx context.Context) (err error) {
+	pending := w.pending.Load()
+	if pending != nil && w.voter != nil && w.chain.Ready() == nil && time.Now().After(pending.Due) {
 		err = send(ctx, w.voter.Sender, ledger.ActivateKeysMessage{})
 	}
 	if err != nil && !redundant(err) {
@@ -237,8 +240,13 @@ func (w *watcher) collect(gauge func(name, help string, v float64, bridge string
 	gauge("bridge_held_seconds",
 		"How long the newest payment above a limit still waits, at least 1 until all are made or stopped.",
 		waiting(g.HeldUntil), w.link.Name)
-	gauge("bridge_new_keys_seconds", "How long announced keys still wait, at least 1 until they are installed.",
-		waiting(g.KeysAt), w.link.Name)
+	keysAt := g.KeysAt
+	if p := w.pending.Load(); p != nil && keysAt == 0 { // a thief can keep its vote from the contract
+		keysAt = uint64(p.Due.Unix())
+	}
+	gauge("bridge_new_keys_seconds",
+		"How long new keys still wait on either chain, at least 1 until they are installed.",
+		waiting(keysAt), w.link.Name)
 	gauge("bridge_foreign_orders", "Signed calls that wait in the contract, and that the chain does not have.",
 		float64(w.foreign.Load()), w.link.Name)
 	gauge("bridge_keys_differ", "1 while the contract has a version of the keys that the chain does not have.",

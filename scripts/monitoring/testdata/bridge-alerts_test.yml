@@ -65,9 +65,9 @@ tests:
         exp_alerts:
           - exp_labels: {job: baton, bridge: eth, severity: critical}
             exp_annotations:
-              summary: "New keys wait in the contract of eth"
+              summary: "New keys or a change wait for the bridge eth"
               description: >-
-                Check them with `baton bridge waiting`. Two groups can take them back until the delay ends.
+                Check them with `baton bridge status` and `waiting`. Two groups can take them back in the delay.
   - interval: 1m
     input_series:
       - series: 'baton_bridge_foreign_orders{job="baton", instance="a", bridge="eth"}'
