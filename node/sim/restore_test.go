@@ -1,6 +1,12 @@
 package sim
 
-import "time"
+import (
+	"errors"
+	"time"
+
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin/recovery"
+)
 
 // restores are stories as in recoveries, with the faults of restore.go.
 var restores = []struct {
@@ -10,6 +16,19 @@ var restores = []struct {
 	{"two machines are restored", "R3-cold", "R3:", twoAreRestored},
 	{"a replaced disk is restored", "R3-replaced", "R3:", replacedDiskReturns},
 	{"a removed member returns", "R26-rejoin", "R26:", removedMemberReturns},
+	{"a backup is restored beside its cluster", "F6-no-origin", "F6:", restoreBesideOldCluster},
+}
+
+// The config of the new machine has no old address. Only the backup has them.
+func restoreBesideOldCluster(p *payer, a, _, c *machine) {
+	files := *c.config
+	files.Peer.Peers = []node.Peer{files.Peer.Self()}
+	p.restoreFiles(c, files)
+	origin := recovery.Origin{Addresses: []string{a.config.Peer.Self().Addr}}
+	_, err := c.recoverStart(recovery.Options{Nodes: []string{c.id}, Origin: &origin})
+	if !errors.Is(err, recovery.ErrRefused) {
+		p.problem("F6: want a refusal, got %v", err)
+	}
 }
 
 // The followers come back without two blocks. The leader has them, and keeps them in a recovery.

@@ -97,7 +97,7 @@ func (r *Report) String() string {
 	}
 	if len(r.Nodes) > 1 && r.Tip.Height == 0 {
 		return text + "This node has no blocks. It fetches the best chain of the other initial members, and their " +
-			"reports name the loss.\n"
+			"reports name the loss.\n" + revocationText(r.ConfigVersion)
 	}
 	if len(r.Nodes) > 1 {
 		text += "This is the worst case so far. The other initial members may have more, and the " +
