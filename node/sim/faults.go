@@ -350,7 +350,13 @@ func (c *cluster) injectFaults() {
 		began = began.Add(time.Since(start)) // the next faults keep their distance
 	}
 	<-time.After(c.plan.For - time.Since(began))
-	c.until(time.Hour, func() bool { return c.active.Load() == 0 })
+	giveUp := time.Now().Add(recoveryLimit)
+	c.until(time.Hour, func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		// A node that fails at each start stays an active fault. The run has failed then.
+		return c.active.Load() == 0 || len(c.problems) > 0 && time.Now().After(giveUp)
+	})
 	c.logf("all faults have ended")
 	if c.plan.Thief { // a short plan may end before the first payment, and then the checkers would test nothing
 		c.until(recoveryLimit, func() bool { l := c.leader(); return l != nil && l.height() > 0 })
