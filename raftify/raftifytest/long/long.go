@@ -1,5 +1,6 @@
 // Package long runs a very large number of simulator seeds in parts, and records the results in a file. The next run
-// continues after the recorded seeds.
+// continues after the recorded seeds. A record is written only from a clean commit, and is about one version of the
+// core.
 package long
 
 import (
@@ -9,7 +10,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -30,7 +30,7 @@ type Outcome struct {
 type Range struct {
 	From    uint64 `json:"from"`
 	To      uint64 `json:"to"`
-	Commit  string `json:"commit"` // ends in "+" if the tree had changes
+	Commit  string `json:"commit"`
 	Seconds int    `json:"wall_seconds"`
 	Workers int    `json:"workers"`
 	Go      string `json:"go"`
@@ -40,6 +40,7 @@ type Range struct {
 // Record is the content of the file. Only this package writes it.
 type Record struct {
 	About            string         `json:"about"`
+	Core             string         `json:"core"`  // see CoreHash
 	Seeds            uint64         `json:"seeds"` // in total
 	Steps            uint64         `json:"steps"`
 	SimulatedSeconds uint64         `json:"simulated_seconds"`
@@ -50,9 +51,11 @@ type Record struct {
 	Violations       []string       `json:"violations"`
 }
 
+func newRecord() *Record { return &Record{Branches: map[string]int{}, Violations: []string{}} }
+
 // Load reads a record. If the file does not exist, the record is empty.
 func Load(path string) (*Record, error) {
-	r := &Record{Branches: map[string]int{}, Violations: []string{}}
+	r := newRecord()
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
@@ -95,36 +98,38 @@ func (r *Record) Complaints(enough uint64, rare []string) []string {
 	return out
 }
 
-// Continue runs the seeds after the recorded ones, for about limit or up to target, and writes the record. The error
-// names the seeds that broke an invariant in this run.
-func Continue(ctx context.Context, path, about string, target uint64, limit time.Duration, workers int,
-	run func(seed uint64) Outcome,
-) (*Record, error) {
-	r, err := Load(path)
+// extend runs the seeds after the recorded ones, for about limit or up to the target, and writes the record. It
+// replaces the record of another core. The error names the seeds that broke an invariant in this run.
+func (s *Suite) extend(ctx context.Context, source Source, limit time.Duration) (*Record, error) {
+	r, err := Load(s.File)
 	if err != nil {
 		return nil, err
 	}
-	r.About = about
-	r.Target = target
-	part := Range{From: r.Seeds + 1, Commit: commit(ctx, filepath.Dir(path)), Workers: workers, Go: runtime.Version()}
+	if r.Core != source.Core {
+		r = newRecord()
+		r.Core = source.Core
+	}
+	r.About = s.About
+	r.Target = s.Target
+	part := Range{From: r.Seeds + 1, Commit: source.Commit, Workers: s.Workers, Go: runtime.Version()}
 	began := time.Now()
 	var mu sync.Mutex
 	var simulated time.Duration
 	var broken []string
 	next := part.From
 	var wg sync.WaitGroup
-	for range workers {
+	for range s.Workers {
 		wg.Go(func() {
 			for {
 				mu.Lock()
 				seed := next
-				if seed > target || time.Since(began) > limit || ctx.Err() != nil {
+				if seed > s.Target || time.Since(began) > limit || ctx.Err() != nil {
 					mu.Unlock()
 					return
 				}
 				next++
 				mu.Unlock()
-				o := run(seed)
+				o := s.Run(seed)
 				mu.Lock()
 				part.Steps += o.Steps
 				simulated += o.Simulated
@@ -151,7 +156,7 @@ func Continue(ctx context.Context, path, about string, target uint64, limit time
 	r.SimulatedSeconds += uint64(simulated.Seconds())
 	r.WallSeconds += part.Seconds
 	r.Violations = append(r.Violations, broken...)
-	if err := r.save(path); err != nil {
+	if err := r.save(s.File); err != nil {
 		return r, err
 	}
 	if len(broken) > 0 {
@@ -176,27 +181,4 @@ func (r *Record) save(path string) error {
 		return fmt.Errorf("save record: %w", err)
 	}
 	return nil
-}
-
-// commit returns the commit of the repository that has dir.
-func commit(ctx context.Context, dir string) string {
-	for ; dir != "" && dir != "/" && dir != "."; dir = filepath.Dir(dir) {
-		if _, err := os.Stat(dir); err == nil {
-			break
-		}
-	}
-	git := func(args ...string) (string, error) {
-		c := exec.CommandContext(ctx, "git", args...)
-		c.Dir = dir
-		out, err := c.Output()
-		return strings.TrimSpace(string(out)), err
-	}
-	id, err := git("rev-parse", "--short=12", "HEAD")
-	if err != nil {
-		return "unknown"
-	}
-	if changed, err := git("status", "--porcelain", "--untracked-files=no"); err != nil || changed != "" {
-		id += "+"
-	}
-	return id
 }

@@ -1,4 +1,4 @@
-package long_test
+package long
 
 import (
 	"os"
@@ -8,8 +8,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/baton-ha/baton/raftify/raftifytest/long"
 )
 
 // TestContinue: a second run begins where the first ended, totals add up, and a broken seed is named.
@@ -17,20 +15,22 @@ func TestContinue(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "sub", "record.json")
 	var mu sync.Mutex
 	var seen []uint64
-	run := func(seed uint64) long.Outcome {
+	run := func(seed uint64) Outcome {
 		mu.Lock()
 		seen = append(seen, seed)
 		mu.Unlock()
-		o := long.Outcome{Steps: seed, Simulated: time.Second, Branches: map[string]int{"b": 1}}
+		o := Outcome{Steps: seed, Simulated: time.Second, Branches: map[string]int{"b": 1}}
 		if seed == 7 {
 			o.Violation = "I1: two"
 		}
 		return o
 	}
-	if _, err := long.Continue(t.Context(), path, "test", 5, time.Hour, 2, run); err != nil {
+	s := Suite{File: path, Target: 5, Workers: 2, Run: run}
+	if _, err := s.extend(t.Context(), Source{"first", "core"}, time.Hour); err != nil {
 		t.Fatal(err)
 	}
-	r, err := long.Continue(t.Context(), path, "test", 10, time.Hour, 2, run)
+	s.Target = 10
+	r, err := s.extend(t.Context(), Source{"second", "core"}, time.Hour)
 	if err == nil || !strings.Contains(err.Error(), "seed 7") {
 		t.Errorf("%v does not name the seed", err)
 	}
@@ -42,13 +42,12 @@ func TestContinue(t *testing.T) {
 		len(r.Violations) != 1 {
 		t.Errorf("%+v", r)
 	}
-	if _, err := long.Continue(t.Context(), path, "test", 10, time.Hour, 2, run); err != nil || len(seen) != 10 {
+	if _, err := s.extend(t.Context(), Source{"second", "core"}, time.Hour); err != nil || len(seen) != 10 {
 		t.Errorf("%v after the target, %d seeds", err, len(seen))
 	}
-	if _, err := long.Continue(t.Context(), path, "test", 20, 0, 1, func(uint64) long.Outcome {
-		return long.Outcome{}
-	}); err != nil {
-		t.Error(err)
+	r, _ = s.extend(t.Context(), Source{"third", "changed core"}, time.Hour)
+	if len(seen) != 20 || r.Seeds != 10 || len(r.Ranges) != 1 || r.Ranges[0].Commit != "third" {
+		t.Errorf("runs on another core count: %+v", r)
 	}
 
 	b, err := os.ReadFile(path)
@@ -59,7 +58,7 @@ func TestContinue(t *testing.T) {
 		0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := long.Load(path); err == nil {
+	if _, err := Load(path); err == nil {
 		t.Error("an inconsistent record was accepted")
 	}
 }

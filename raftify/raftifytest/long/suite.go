@@ -24,7 +24,11 @@ func (s *Suite) Continue(t *testing.T, d time.Duration) {
 	if d == 0 {
 		return
 	}
-	r, err := Continue(t.Context(), s.File, s.About, s.Target, d, s.Workers, s.Run)
+	source, err := CleanSource()
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := s.extend(t.Context(), source, d)
 	if err != nil {
 		t.Fatal(err)
 	}
