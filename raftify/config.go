@@ -2,16 +2,17 @@ package raftify
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Config holds the settings of a node. ID, Peers and Encrypt are required. Errors name a field by its key in a
-// raftify.json (see [LoadConfig]).
+// Config holds the settings of a node. ID, Peers and Encrypt are required.
 //
 // A node runs alone only if it is asked to, as in tests: Config{ID: "a", MaxNodes: 1}.
 type Config struct {
@@ -19,6 +20,9 @@ type Config struct {
 	ID string
 	// Peers maps the ids of all nodes, this one included, to their addresses as host:port. It is the same on all nodes.
 	// A cluster grows when its nodes are restarted with more peers. The new nodes must be fewer than the old ones.
+	//
+	// A shorter list alone takes no vote away before KickAfter. To go from five nodes to three, let the two call
+	// [Node.Leave] and stop, one after the other. Then restart the three with the shorter list, one at a time.
 	Peers map[string]string
 	// Encrypt is the secret key of the cluster: 16, 24 or 32 random bytes.
 	Encrypt []byte
@@ -34,8 +38,8 @@ type Config struct {
 	AdvertiseAddr string
 
 	// Expect is the number of nodes that form the cluster at the very first start: those with the smallest ids. It
-	// must be more than half of Peers. If all of these nodes lose their directories and hear no cluster, they found a
-	// new one, see the package's documentation. Default: all.
+	// must be more than half of Peers. If all of these nodes lose their directories and hear no cluster, they
+	// bootstrap a new one, see the package's documentation. Default: all.
 	Expect int
 	// MaxNodes is the largest number of voters, at least the number of Peers, which is also the default.
 	MaxNodes int
@@ -88,6 +92,13 @@ func (c Config) forDriver() (driver.Config, error) {
 	for _, id := range slices.Sorted(maps.Keys(c.Peers)) {
 		d.Peers = append(d.Peers, core.Peer{ID: core.NodeID(id), Addr: c.Peers[id]})
 	}
-	err := d.Complete()
-	return d, err
+	if err := d.Complete(); err != nil {
+		// The driver's errors name the keys of a raftify.json.
+		return d, errors.New(strings.NewReplacer(
+			"peer_list", "Peers", "max_nodes", "MaxNodes", "bind_addr", "BindAddr", "bind_port", "BindPort",
+			"advertise_addr", "AdvertiseAddr", "log_level", "LogLevel", "expect is", "Expect is",
+			"performance is", "Performance is", "encrypt:", "EncryptAlso:", "encrypt ", "Encrypt ",
+		).Replace(err.Error()))
+	}
+	return d, nil
 }

@@ -18,12 +18,12 @@ func TestNodeIsAloneOnlyIfAsked(t *testing.T) {
 		cfg  Config
 		want string
 	}{
-		{Config{ID: "a"}, "set max_nodes to 1"},
-		{Config{ID: "a", Encrypt: key, MaxNodes: 3}, "set max_nodes to 1"},
-		{Config{ID: "a", Encrypt: key, Peers: map[string]string{"a": "a:1"}}, "set max_nodes to 1"},
-		{Config{ID: "a", MaxNodes: 1, Expect: 3}, "expect is 3"},
-		{Config{ID: "a", Encrypt: key, Peers: three, MaxNodes: 1}, "max_nodes is 1"},
-		{Config{ID: "a", Encrypt: key, Peers: three, Expect: 1}, "expect is 1"},
+		{Config{ID: "a"}, "set MaxNodes to 1"},
+		{Config{ID: "a", Encrypt: key, MaxNodes: 3}, "set MaxNodes to 1"},
+		{Config{ID: "a", Encrypt: key, Peers: map[string]string{"a": "a:1"}}, "set MaxNodes to 1"},
+		{Config{ID: "a", MaxNodes: 1, Expect: 3}, "Expect is 3"},
+		{Config{ID: "a", Encrypt: key, Peers: three, MaxNodes: 1}, "MaxNodes is 1"},
+		{Config{ID: "a", Encrypt: key, Peers: three, Expect: 1}, "Expect is 1"},
 		{Config{ID: "d", Encrypt: key, Peers: three}, "must be among them"},
 	} {
 		if _, err := Open(t.TempDir(), Options{Config: tc.cfg}); err == nil || !strings.Contains(err.Error(), tc.want) {

@@ -41,8 +41,8 @@
 //
 //   - At no instant do two instances have a valid [Leadership], whatever the network, crashes and pauses do, as long as
 //     no clock runs more than 1 % fast or slow. The clocks need not show the same time. This holds within one
-//     cluster: see "The directory" for how a second one can arise.
-//   - Each Leadership has a greater token than all before it, whatever the clocks do.
+//     cluster: see "A new cluster" for how a second one can arise.
+//   - Each Leadership has a greater token than all before it in its cluster, whatever the clocks do.
 //   - While a majority of the voters can reach each other, one of them runs the job soon.
 //
 // # Effects that must not happen twice
@@ -56,15 +56,25 @@
 //
 // # The directory
 //
-// The directory has the votes of an instance, and the register. It must survive restarts. Never copy it, and never
-// restore it from a backup. To replace a machine or a damaged directory, start the instance with the same id and an
-// empty directory, one instance at a time. Without a majority of the voters' directories that cluster has no leader.
+// There is no log, but the directory has a small file with the votes of an instance and the register. It must survive
+// restarts. Never copy it, and never restore it from a backup. To replace a machine or a damaged directory, start the
+// instance with the same id and an empty directory. Stop the next instance only when this one has its vote: then readyz
+// of [Node.ServeHTTP] answers 200.
 //
-// If the [Config.Expect] first instances all start with empty directories, they bootstrap a new cluster: its register
-// is empty, and its tokens begin again. They listen for one election timeout first, and do not bootstrap if a message
-// of the old cluster reaches any of them by then. If none does, because of a cut network or new addresses, and the old
-// cluster still has a majority on other instances, two leaders are active. Both log an error when they meet, and
-// neither stops. So empty the directories one at a time, or else stop all instances of the old cluster first.
+// Without a majority of the voters' directories the cluster has no leader any more, and the remaining instances log an
+// error. The way out is a new cluster: stop all instances, empty all directories, and start them again.
+//
+// # A new cluster
+//
+// If the [Config.Expect] first instances all start with empty directories, they bootstrap a new cluster, and log a
+// warning. Its register is empty. Its tokens begin at the time of the clock. They are above those of the old cluster if
+// the clocks were right at both bootstraps, and the old cluster had fewer than ten elections a second on average. If a
+// clock was far ahead at the old bootstrap, reset the receivers' tokens while all instances are stopped.
+//
+// The instances listen for one election timeout first, and do not bootstrap if a message of the old cluster reaches
+// any of them by then. If none does, because of a cut network or new addresses, and the old cluster still has a
+// majority on other instances, two leaders are active. Both log an error when they meet, and neither stops. So empty
+// the directories one at a time, or else stop all instances of the old cluster first.
 //
 // # Limits
 //

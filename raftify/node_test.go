@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -179,6 +181,7 @@ func TestHandler(t *testing.T) {
 		get("b", "/metrics", 200, "\nraftify_is_leader 0\n")
 		c.close("a")
 		get("a", "/healthz", 503, "stopped")
+		get("a", "/readyz", 503, "stopped")
 	})
 }
 
@@ -195,5 +198,116 @@ func TestPeerIsReplacedByAnotherID(t *testing.T) {
 		c.wantVoters(3)
 		c.close("a")
 		c.active()
+	})
+}
+
+func (c *cluster) ready(id string) bool {
+	w := httptest.NewRecorder()
+	c.nodes[id].ServeHTTP(w, httptest.NewRequestWithContext(c.t.Context(), http.MethodGet, "/readyz", nil))
+	return w.Code == http.StatusOK
+}
+
+// await returns in the first millisecond in which a condition holds.
+func (c *cluster) await(what string, holds func() bool) {
+	c.t.Helper()
+	for began := time.Now(); !holds(); c.after(time.Millisecond) {
+		if time.Since(began) > settle {
+			c.t.Fatalf("never: %s", what)
+		}
+	}
+}
+
+// loseDisks restarts nodes with empty directories.
+func (c *cluster) loseDisks(ids ...string) {
+	c.close(ids...)
+	for _, id := range ids {
+		if err := os.RemoveAll(filepath.Join(c.dir, id)); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	c.start(work, ids...)
+}
+
+func TestRollingRestartWithoutDisks(t *testing.T) {
+	inCluster(t, "abc", func(_ *testing.T, c *cluster) {
+		c.start(work, c.ids...)
+		c.active()
+		for id := range strings.SplitSeq("cbabca", "") {
+			c.loseDisks(id)
+			c.await(id+" is ready", func() bool { return c.ready(id) })
+		}
+		c.wantVoters(3)
+	})
+}
+
+// TestLostVotes: the second disk is lost too early. The way out of the log works, and the tokens go on growing.
+func TestLostVotes(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		c.start(work, c.ids...)
+		for range 5 {
+			id := c.active()
+			c.close(id)
+			c.start(work, id)
+		}
+		c.active()
+		c.loseDisks("c")
+		c.await("c is a learner", func() bool { return c.nodes["c"].Status().State == "learner" })
+		c.close("b")
+		c.after(2 * settle)
+		c.wantLog(`needs a majority of the voters" id=a unreachable=[b@b.test:1] lost_directories=[]`)
+		c.loseDisks("b")
+		if id, _ := c.after(settle); id != "" || c.ready("a") || c.ready("b") || c.ready("c") {
+			t.Errorf("%q runs the job, or a node is ready", id)
+		}
+		c.wantLog(`the register is lost then" id=a unreachable=[] lost_directories=[b]`)
+		c.wantLog(`kept their directories" id=b`)
+		c.close(c.ids...)
+		c.after(time.Second)
+		c.log.Reset()
+		c.loseDisks(c.ids...)
+		c.active()
+		c.wantLog("a new cluster begins")
+	})
+}
+
+// TestEveryNodeForgetsASilentLeader: a learner never campaigns, and a voter without a job does so late.
+func TestEveryNodeForgetsASilentLeader(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		c.start(work, "a")
+		c.start(nil, "b", "c")
+		c.active()
+		if err := c.nodes["c"].Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for _, want := range []string{"a", "", "a"} {
+			c.cut([]string{"a"}, c.others("a"), want == "")
+			c.after(3 * time.Second)
+			for _, id := range c.others("a") {
+				if s := c.nodes[id].Status(); s.Leader != want {
+					t.Errorf("%s, a %s, has the leader %q, want %q", id, s.State, s.Leader, want)
+				}
+			}
+		}
+	})
+}
+
+// TestFiveBecomeThree follows the documentation of Config.Peers.
+func TestFiveBecomeThree(t *testing.T) {
+	inCluster(t, "abcde", func(t *testing.T, c *cluster) {
+		c.start(work, c.ids...)
+		c.active()
+		for _, id := range c.ids[3:] {
+			if err := c.nodes[id].Leave(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			c.close(id)
+		}
+		c.ids = c.ids[:3]
+		for _, id := range c.ids {
+			c.close(id)
+			c.wantVoters(3)
+			c.start(work, id)
+			c.await(id+" is ready", func() bool { return c.ready(id) })
+		}
 	})
 }

@@ -161,7 +161,8 @@ func (l Leadership) Err() error {
 }
 
 // Token returns the fencing token. It is greater than the token of every earlier leadership of the cluster, also of the
-// same node. Tokens have gaps, and need 64 bits. The zero value has the token 0.
+// same node. Tokens have gaps, and begin near the Unix time of the bootstrap in nanoseconds. So they fit an int64, but
+// not a float64: send them as strings in JSON. The zero value has the token 0.
 func (l Leadership) Token() uint64 {
 	if l.lead == nil {
 		return 0

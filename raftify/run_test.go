@@ -41,8 +41,9 @@ func TestRunPauses(t *testing.T) {
 				return result
 			}, "a")
 			<-called
+			first := c.nodes["a"].Status().Term
 			_, calls := c.after(99500 * time.Millisecond) // failures at 0, 1, 3, 7, 15, 31, 61 and 91 s
-			if term := c.nodes["a"].Status().Term; calls != want || term != 1 {
+			if term := c.nodes["a"].Status().Term - first + 1; calls != want || term != 1 {
 				t.Errorf("a job that returns %v: %d calls in %d terms, want %d in one", result, calls, term, want)
 			}
 			if result != nil {

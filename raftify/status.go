@@ -6,7 +6,11 @@ import (
 	"io"
 	"net/http"
 	"path"
+	"slices"
 	"time"
+
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // warnEvery is the time between two warnings about a lasting problem.
@@ -18,7 +22,7 @@ type Status struct {
 	ID         string   `json:"id"`
 	State      string   `json:"state"`       // leader, follower, pre_candidate, candidate, or learner (has no vote)
 	Leader     string   `json:"leader"`      // id of the current leader; "" if unknown
-	Term       uint64   `json:"term"`        // grows with each election
+	Term       uint64   `json:"term"`        // begins at the clock, and grows with each election
 	JobRunning bool     `json:"job_running"` // the job was called on this node and has not returned yet
 	Members    []Member `json:"members"`     // sorted by id, this node included
 }
@@ -67,6 +71,15 @@ func (n *Node) OnLeader(f func(id string)) {
 	}()
 }
 
+// warnAtBootstrap logs each bootstrap. A node cannot tell the first start from the loss of all directories.
+func (n *Node) warnAtBootstrap(e core.Event) {
+	if e.Kind == core.EventBootstrapped {
+		n.log.Warn("a new cluster begins, with an empty register and with tokens from the clock. "+
+			"Unless this is the first start, all directories were lost",
+			"id", n.driver.ID(), "tokens_above", uint64(e.Term)*driver.TokensPerTerm)
+	}
+}
+
 // warnWithoutLeader logs why nothing happens. A wrong key or address has no other symptom.
 func (n *Node) warnWithoutLeader() {
 	for {
@@ -74,23 +87,54 @@ func (n *Node) warnWithoutLeader() {
 		case <-n.driver.Stopped():
 			return
 		case <-time.After(max(warnEvery, 10*n.electionTimeout)):
+			n.driver.Post(n.explainNoLeader)
 		}
-		s := n.Status()
-		if s.Leader != "" {
-			continue
-		}
-		var silent []string
-		for _, m := range s.Members {
-			if !m.Alive {
-				silent = append(silent, m.ID+"@"+m.Addr)
-			}
-		}
-		needs := "an election needs a majority of the voters"
-		if s.Term == 0 {
-			needs = "the first start needs all expected nodes, with the same peers and the same key"
-		}
-		n.log.Warn("no leader: "+needs, "id", s.ID, "unreachable", silent)
 	}
+}
+
+// explainNoLeader runs in the owner loop.
+func (n *Node) explainNoLeader(now core.Instant, c *core.Core) {
+	s := c.Status()
+	if s.Leader != "" {
+		return
+	}
+	var silent, lost []string
+	for _, m := range n.driver.Members() {
+		if !m.Alive {
+			silent = append(silent, string(m.ID)+"@"+m.Addr)
+		} else if slices.Contains(c.LostVoters(now), m.ID) {
+			lost = append(lost, string(m.ID))
+		}
+	}
+	log := n.log.With("id", n.driver.ID(), "unreachable", silent)
+	switch voters := len(s.Cfg.Voters()); {
+	case voters == 0 && n.clusterExists.Load():
+		log.Warn("no leader: this node has a new directory, and only a leader can admit it to the existing cluster. " +
+			"See the logs of the nodes that have kept their directories")
+	case voters == 0:
+		log.Warn("no leader: the first start needs all expected nodes, with the same peers and the same key")
+	case voters-len(lost) < s.Cfg.Majority():
+		log.Error("no leader can be elected any more: too many voters have lost their directories. "+
+			"If a disk is only not mounted, restart its node with it. Otherwise stop all nodes, empty all "+
+			"directories, and start the nodes again: the register is lost then", "lost_directories", lost)
+	default:
+		log.Warn("no leader: an election needs a majority of the voters", "lost_directories", lost)
+	}
+}
+
+// notReady returns why the cluster cannot count on this node's vote, or "".
+func (n *Node) notReady() string {
+	s := n.driver.Status()
+	self, _ := s.DurableCfg.Member(n.driver.ID())
+	switch {
+	case n.stopped():
+		return "the node has stopped"
+	case s.Leader == "":
+		return "no leader is known"
+	case s.Role == core.RoleLearner || !self.Voter || s.CheckingDir:
+		return "this node has no vote"
+	}
+	return ""
 }
 
 // ServeHTTP makes the node an http.Handler that only reads. It uses the last element of the path, so it works under any
@@ -98,7 +142,7 @@ func (n *Node) warnWithoutLeader() {
 //
 //	status    the Status as JSON; also for a path that ends in a slash
 //	healthz   200 until the node has stopped, then 503
-//	readyz    200 while the node knows a leader, otherwise 503
+//	readyz    200 while the node is a voter and hears a leader, otherwise 503; a rolling restart waits for it
 //	leader    200 while this node leads, otherwise 503; for load balancers
 //	metrics   metrics in the text format of Prometheus, named raftify_*
 func (n *Node) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -110,7 +154,8 @@ func (n *Node) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "healthz":
 		answerProbe(w, !n.stopped(), "the node has stopped")
 	case "readyz":
-		answerProbe(w, n.driver.Leader() != "", "no leader is known")
+		problem := n.notReady()
+		answerProbe(w, problem == "", problem)
 	case "leader":
 		answerProbe(w, n.driver.Leading(), "this node does not lead")
 	case "metrics":

@@ -91,12 +91,13 @@ func TestStateOfNewerVersion(t *testing.T) {
 	h := newHost(t, key, chainConfig{ID: chain, Node: node.address()})
 	store, err := driver.OpenFileStore(h.load().DataDir)
 	must(t, err)
-	newer, err := driver.Open(t.Context(), driver.Options{
+	newer, err := driver.New(driver.Options{
 		Config: h.load().raftify, Store: store, ChangeRegister: func(_, request []byte) ([]byte, error) {
 			return request, nil
 		},
 	})
 	must(t, err)
+	must(t, newer.Start())
 	_, err = newer.UpdateRegister(t.Context(), []byte{200})
 	must(t, errors.Join(err, newer.Close(), store.Close()))
 

@@ -23,7 +23,7 @@ func (c *Core) tickMembers(now Instant) {
 	if leads {
 		c.changeAutomatically(now)
 	}
-	if now.SinceMin(c.mem.joinSent) >= 2*c.timing.MinElection && (c.hasMoved() || c.mayBeRemoved(now)) {
+	if now.SinceMin(c.mem.joinSent) >= 2*c.timing.MinElection && (c.hasMoved() || c.longWithoutLeader(now)) {
 		c.mem.joinSent = now
 		c.sendJoins()
 	}

@@ -2,7 +2,6 @@ package core
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"fmt"
 	"maps"
@@ -49,7 +48,7 @@ func (b *bootstrap) init(c *Core) {
 	for _, p := range c.opt.Peers {
 		ids = append(ids, p.ID)
 	}
-	slices.SortFunc(ids, func(x, y NodeID) int { return cmp.Compare(x, y) })
+	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	if c.opt.Expect > len(ids) || 2*c.opt.Expect <= len(ids) {
 		return

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -44,6 +43,8 @@ type Options struct {
 	NeverBootstrap bool
 	// AwaitPermission keeps this node from proposing a bootstrap until PermitBootstrap.
 	AwaitPermission bool
+	// FirstTerm is the lowest term of a cluster that this node bootstraps. It may differ between nodes (R26).
+	FirstTerm Term
 	// Membership switches on automatic changes of the membership. Nil: only Reconfigure changes it.
 	Membership *Membership
 	// ChangeRegister changes the register (R27). Nil: this node makes no requests, and as a leader answers none.
@@ -235,9 +236,6 @@ func (c *Core) Status() Status {
 	}
 }
 
-// Backoff returns the number of failures since the last commit. The limits double with each (R6).
-func (c *Core) Backoff() int { return c.failures }
-
 // withBackoff doubles d for each failure, up to MaxBackoff.
 func (c *Core) withBackoff(d time.Duration) time.Duration {
 	for range min(c.failures, 20) {
@@ -410,6 +408,11 @@ func (c *Core) Tick(now Instant) {
 		c.campaignIfDue(now)
 	case RoleLearner:
 	}
+	if c.leader != "" && c.longWithoutLeader(now) && c.timer.expired(now) && !c.inStallGrace(now) {
+		c.leader = "" // this node does not campaign, or it would have forgotten the leader before (R4)
+		c.event(Event{Kind: EventLeader})
+		c.observe(now)
+	}
 	c.boot.tick(c, now)
 	c.tickMembers(now)
 	c.runCommands(now)
@@ -503,6 +506,4 @@ func (c *Core) observeTerm(now Instant, t Term) {
 	}
 }
 
-func sortedKeys[V any](m map[NodeID]V) []NodeID {
-	return slices.SortedFunc(maps.Keys(m), func(a, b NodeID) int { return cmp.Compare(a, b) })
-}
+func sortedKeys[V any](m map[NodeID]V) []NodeID { return slices.Sorted(maps.Keys(m)) }

@@ -89,10 +89,10 @@ func (c *Core) fitnessDelay() time.Duration {
 }
 
 // mayCampaign reports whether this node may campaign. It may not during the check of its directory, and not if its
-// application could not finish a takeover. A leaving node campaigns only before the first term, because the others
+// application could not finish a takeover. A leaving node campaigns only before the first takeover, because the others
 // learn the first configuration from the pre-vote of the node that made it.
 func (c *Core) mayCampaign() bool {
-	return (c.fitness != Leaving || c.hs.Term == 0) && !c.startupCheck.on && c.hook.CanCampaign()
+	return (c.fitness != Leaving || c.hs.Cfg.Version.CTerm == 0) && !c.startupCheck.on && c.hook.CanCampaign()
 }
 
 // transferIfUnfit transfers leadership to a voter that answers and is fitter than this leader. It waits until that

@@ -46,10 +46,19 @@ func (c *Core) hasMoved() bool {
 	return ok && m.Inc == c.hs.Inc && c.opt.Addr != "" && m.Addr != c.opt.Addr
 }
 
-// mayBeRemoved reports whether this node has been without a leader for so long that it asks whether it is a member. A
-// voter asks as well: a removed node receives no further configuration, and the members may not have its address.
-func (c *Core) mayBeRemoved(now Instant) bool {
+// longWithoutLeader reports whether heartbeats have been missing for longer than an election takes.
+func (c *Core) longWithoutLeader(now Instant) bool {
 	return c.role != RoleLeader && now.SinceMin(c.lastContact) >= 4*c.timing.MinElection
+}
+
+// LostVoters returns the voters that ask to join with a new directory, while there is no leader to admit them.
+func (c *Core) LostVoters(now Instant) (ids []NodeID) {
+	for _, m := range c.hs.Cfg.Members {
+		if a, ok := c.mem.announced[m.ID]; ok && m.Voter && a.inc != m.Inc && c.longWithoutLeader(now) {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
 }
 
 // sendJoins sends a Join to every node that this one knows. A member without a leader sends it as well: it may have

@@ -2,6 +2,7 @@ package core
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -202,8 +203,8 @@ func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	c.hs.Cfg.Register = cfg.Register
 	c.dirty = true
 	c.noteMembers(now, old)
-	if cfg.Version.CTerm > c.hs.Term {
-		c.setTerm(now, cfg.Version.CTerm, "configuration of a higher term")
+	if term := cmp.Or(cfg.Version.CTerm, c.opt.FirstTerm); term > c.hs.Term {
+		c.setTerm(now, term, "configuration of a higher term")
 	}
 	if cfg.Version.CTerm == c.hs.Term && c.hs.Vote.Kind == VoteNone && cfg.Version.CTerm > 0 {
 		c.setVote(Vote{Kind: VoteClosed})

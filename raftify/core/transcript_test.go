@@ -429,7 +429,7 @@ func (w *world) ask(args []string) {
 			l := n.c.Status().Lease
 			w.printf("%s lease of term %d: %v left", n.id, l.Term, l.Left(n.clock(w.now)))
 		case args[0] == "backoff":
-			w.printf("%s has failed %d times", n.id, n.c.Backoff())
+			w.printf("%s has failed %d times", n.id, n.c.Status().Backoff)
 		default:
 			s := n.c.Status()
 			leader := s.Leader

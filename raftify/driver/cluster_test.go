@@ -405,3 +405,18 @@ func (c *stepClock) Now() core.Instant {
 	now, d := c.Clock.Now(), c.ahead.Load()
 	return core.Instant{Mono: now.Mono + d, Boot: now.Boot + d, Real: now.Real + d}
 }
+
+// openNode starts a node, and waits until it has a leader.
+func openNode(ctx context.Context, opt Options) (*Node, error) {
+	n, err := New(opt)
+	if err != nil {
+		return nil, err
+	}
+	if err = n.Start(); err == nil { //nolint:contextcheck // the node runs until Close
+		_, err = n.WaitLeader(ctx)
+	}
+	if err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	return n, nil
+}

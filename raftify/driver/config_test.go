@@ -105,7 +105,7 @@ func leadsWithoutItsPeers(t *testing.T, listedOnly bool) error {
 	three.ListedOnly = listedOnly
 	store := newMemStore(t)
 	for _, cfg := range []Config{alone, three} {
-		n, err := Open(bounded(t), Options{Config: cfg, Store: store, Transport: newTestNet().open("a")})
+		n, err := openNode(bounded(t), Options{Config: cfg, Store: store, Transport: newTestNet().open("a")})
 		if err != nil {
 			return err
 		}

@@ -34,7 +34,7 @@
 //
 // # If you know hashicorp/raft
 //
-//	raft.NewRaft, BootstrapCluster      Open; the first Config.Expect nodes form the cluster together
+//	raft.NewRaft, BootstrapCluster      New, Start; the first Config.Expect nodes form the cluster together
 //	raft.LeaderCh                       Node.Leadership, a context for each leadership
 //	raft.VerifyLeader                   Node.Round; or Node.Lease, without a message
 //	raft.State, Leader, Stats           Node.State, Leader, Members, Status, Stats

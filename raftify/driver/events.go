@@ -107,10 +107,6 @@ func (n *Node) logEvent(e core.Event) {
 		if !n.alarms.allow(e.Detail) {
 			return
 		}
-	case core.EventLeader, core.EventElected, core.EventLeading, core.EventStepDown, core.EventConfig,
-		core.EventBootstrapped, core.EventTransfer, core.EventReconfigured, core.EventJoined, core.EventExitNotice,
-		core.EventSuspected,
-		core.EventFitness, core.EventLeave:
 	case core.EventAwaitsMembers, core.EventBootstrapRefused:
 		level = slog.LevelWarn
 	case core.EventStale:
@@ -120,6 +116,7 @@ func (n *Node) logEvent(e core.Event) {
 		if !n.alarms.allow(string(e.Peer) + e.Detail) {
 			return
 		}
+	default:
 	}
 	if !n.log.Enabled(context.Background(), level) {
 		return

@@ -65,9 +65,9 @@ type addrs struct{ gossip, service string }
 
 type outgoing struct {
 	to   core.NodeID
-	addr string
+	ap   netip.AddrPort
 	b    []byte
-	ap   netip.AddrPort // of a datagram that is already encrypted
+	long bool // b needs a stream; otherwise it is a datagram that is already encrypted
 }
 
 // nodeKeys holds Options.NodeKey and Options.PeerKey.
@@ -161,10 +161,6 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 			g.log.Warn("this node's own address cannot be resolved", "error", err, "addr", cfg.addr())
 		}
 	}
-	bound, ok := netip.AddrFromSlice(net.ParseIP(mc.BindAddr))
-	if !ok {
-		return nil, fmt.Errorf("bind_addr %s is not an IP address", mc.BindAddr)
-	}
 	if g.ring, err = memberlist.NewKeyring(cfg.EncryptAlso, cfg.Encrypt); err != nil {
 		return nil, fmt.Errorf("encrypt: %w", err)
 	}
@@ -188,7 +184,7 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 	mc.GossipNodes = 2
 	mc.PushPullInterval = time.Minute
 	mc.DeadNodeReclaimTime = time.Second // a node may come back with another address
-	if err := g.listen(network, netip.AddrPortFrom(bound.Unmap(), uint16(cfg.BindPort)), mc.Logger); err != nil {
+	if err := g.listen(network, netip.AddrPortFrom(bind.Unmap(), uint16(cfg.BindPort)), mc.Logger); err != nil {
 		return nil, err
 	}
 	mc.Transport = g.sockets
@@ -203,14 +199,17 @@ func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
 		g.log.Error("the message exceeds a limit of the wire format", "error", err, "type", m.Type.String())
 		return
 	}
-	o := outgoing{to: to, addr: addr, b: b}
-	if len(b) > maxPacketBytes {
-		g.queue(g.packets, o)
+	ap, ok := g.names.resolve(addr)
+	if !ok {
+		g.count.noAddress.Add(1)
 		return
 	}
-	var ok bool
-	if o.ap, ok = g.names.resolve(addr); !ok {
-		g.count.noAddress.Add(1)
+	if !g.origins.sendsFrom(to, ap.Addr()) {
+		g.names.cached(addr, retryAfter) // the node may have moved
+	}
+	o := outgoing{to: to, ap: ap, b: b, long: len(b) > maxPacketBytes}
+	if o.long {
+		g.queue(g.packets, o)
 		return
 	}
 	defer g.fallback(fallbackKey{to, o.ap}, b, isRequest(&m))
@@ -247,7 +246,7 @@ func (g *gossip) sendLoop() {
 		case <-g.ctx.Done():
 			return
 		case o := <-g.packets:
-			if !o.ap.IsValid() {
+			if o.long {
 				g.queue(g.streamQueue(o.to), o)
 			} else if err := g.sockets.wait(o.b, o.ap); err != nil {
 				g.count.sendErrors.Add(1)
@@ -264,29 +263,22 @@ func (g *gossip) streamQueue(to core.NodeID) chan outgoing {
 		ch = make(chan outgoing, longQueue)
 		g.long[to] = ch
 		for range longSenders {
-			g.wg.Go(func() {
-				for {
-					select {
-					case <-g.ctx.Done():
-						return
-					case o := <-ch:
-						g.sendLong(o)
-					}
-				}
-			})
+			g.wg.Go(func() { g.sendLong(ch) })
 		}
 	}
 	return ch
 }
 
-func (g *gossip) sendLong(o outgoing) {
-	ap, ok := g.names.resolve(o.addr)
-	if !ok {
-		g.count.noAddress.Add(1)
-		return
-	}
-	if err := g.sockets.sendLong(g.ctx, o.to, ap, o.b); err != nil {
-		g.count.sendErrors.Add(1)
+func (g *gossip) sendLong(queue <-chan outgoing) {
+	for {
+		select {
+		case <-g.ctx.Done():
+			return
+		case o := <-queue:
+			if err := g.sockets.sendLong(g.ctx, o.to, o.ap, o.b); err != nil {
+				g.count.sendErrors.Add(1)
+			}
+		}
 	}
 }
 

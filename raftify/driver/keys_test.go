@@ -187,7 +187,7 @@ func TestPeersMove(t *testing.T) {
 func TestNoKeyring(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.ID, cfg.Timing = "only", testTiming()
-	n, err := Open(bounded(t), Options{Config: cfg, Store: newMemStore(t)})
+	n, err := openNode(bounded(t), Options{Config: cfg, Store: newMemStore(t)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,9 +13,9 @@ import (
 // leading before a majority had answered. For errors.Is it is also a context.Canceled.
 var ErrLeadershipLost = fmt.Errorf("leadership was lost: %w", context.Canceled)
 
-// tokensPerTerm separates the two parts of a fencing token: the term, and the number of the leadership in this run.
+// TokensPerTerm separates the two parts of a fencing token: the term, and the number of the leadership in this run.
 // Terms grow, and only one run leads a term (I1).
-const tokensPerTerm = 1_000_000_000
+const TokensPerTerm = 100_000_000
 
 // Lease is the source of a Leadership.
 type Lease interface {
@@ -104,10 +104,10 @@ func (n *Node) Leadership(ctx context.Context) (*Leadership, error) {
 		s, changed := n.watch()
 		if lease := (termLease{n, s.Term}); !s.Transferring && lease.Left() > 0 {
 			number := n.leaderships.Add(1)
-			if number >= tokensPerTerm {
+			if number >= TokensPerTerm {
 				return nil, errors.New("this run has used all of its fencing tokens: restart the node")
 			}
-			l := NewLeadership(ctx, lease, uint64(s.Term)*tokensPerTerm+number)
+			l := NewLeadership(ctx, lease, uint64(s.Term)*TokensPerTerm+number)
 			go n.watchLease(l)
 			return l, nil
 		}

@@ -109,7 +109,7 @@ func TestLeadershipAsksTheClock(t *testing.T) {
 func TestOpen(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.ID, cfg.Timing = "only", testTiming()
-	n, err := Open(bounded(t), Options{Config: cfg, Store: newMemStore(t)})
+	n, err := openNode(bounded(t), Options{Config: cfg, Store: newMemStore(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func TestOpen(t *testing.T) {
 	alone := Options{Config: threePeers(), Store: newMemStore(t), Transport: net.open("a")}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := Open(ctx, alone); !errors.Is(err, context.Canceled) {
+	if _, err := openNode(ctx, alone); !errors.Is(err, context.Canceled) {
 		t.Errorf("one of three: %v", err)
 	}
 	noGoroutines(t)

@@ -64,6 +64,8 @@ type Options struct {
 	PeerKey func(core.NodeID) ed25519.PublicKey
 	// AwaitPermission is core.Options.AwaitPermission.
 	AwaitPermission bool
+	// FirstTerm is core.Options.FirstTerm. With UnixNano / TokensPerTerm, tokens also grow across bootstraps.
+	FirstTerm core.Term
 	// PeerInfo is core.Options.PeerInfo. The map must not change. May be nil.
 	PeerInfo map[core.NodeID]string
 	// OnJoinAnswer is called in the owner loop with the configuration in the answer to this node's Join. The node may
@@ -175,7 +177,7 @@ func New(opt Options) (*Node, error) {
 		NeverBootstrap: cfg.NeverBootstrap, PeerInfo: opt.PeerInfo, AwaitPermission: opt.AwaitPermission,
 		Membership: &core.Membership{DemoteAfter: cfg.DemoteAfter, MaxVoters: cfg.maxVoters(hs.Cfg)},
 		Timing:     n.timing, Hook: opt.Hook, Rand: opt.Rand, Now: now,
-		Sign: signer(opt.NodeKey), ChangeRegister: opt.ChangeRegister,
+		Sign: signer(opt.NodeKey), ChangeRegister: opt.ChangeRegister, FirstTerm: opt.FirstTerm,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("election core: %w", err)
@@ -197,23 +199,6 @@ func randomUint64() uint64 {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // cannot fail
 	return binary.BigEndian.Uint64(b[:])
-}
-
-// Open makes a node, starts it and waits until it knows a leader. On the first start of a cluster that takes until
-// Config.Expect nodes have met and elected one. If ctx ends before, Open closes the node and returns an error. It
-// combines New, Start and WaitLeader.
-func Open(ctx context.Context, opt Options) (*Node, error) {
-	n, err := New(opt)
-	if err != nil {
-		return nil, err
-	}
-	if err := n.Start(); err != nil { //nolint:contextcheck // the node runs until Close; ctx limits only the wait
-		return nil, errors.Join(err, n.Close())
-	}
-	if _, err := n.WaitLeader(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("bootstrap: %w", err), n.Close())
-	}
-	return n, nil
 }
 
 // Start opens the transport and takes part in the election. It returns at once. WaitLeader waits for a leader.

@@ -49,6 +49,15 @@ func (o *origins) note(h core.Header, addr netip.AddrPort) {
 	o.runs[h.From] = append(runs, runOrigin{h.Boot, h.Session, addr, time.Now()})
 }
 
+// sendsFrom reports whether a message of a node has just arrived from ip.
+func (o *origins) sendsFrom(id core.NodeID, ip netip.Addr) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.ContainsFunc(o.runs[id], func(r runOrigin) bool {
+		return r.addr.Addr().Unmap() == ip && time.Since(r.at) < retryAfter
+	})
+}
+
 // describe returns the sentences for an alarm about the newest run with a boot number, or "".
 func (o *origins) describe(id core.NodeID, boot uint64) (text string) {
 	o.mu.Lock()

@@ -179,3 +179,35 @@ func TestSystemClockMovesOn(t *testing.T) {
 		}
 	}
 }
+
+// TestMovedPeerIsResolvedAgain: a name is kept only while its node sends from that address.
+func TestMovedPeerIsResolvedAgain(t *testing.T) {
+	old := netip.MustParseAddrPort("10.0.0.1:7")
+	moved := netip.MustParseAddrPort("10.0.0.2:7")
+	for name, tc := range map[string]struct {
+		sender     core.NodeID
+		from, want netip.AddrPort
+	}{
+		"it answers":                       {"b", old, old},
+		"it sends from the new address":    {"b", moved, moved},
+		"another node has its old address": {"c", old, moved},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := &gossip{names: newResolver(t.Context()), count: &counters{}, packets: make(chan outgoing, 1)}
+			answer := old
+			g.names.lookup = func(context.Context, string) ([]netip.Addr, error) {
+				return []netip.Addr{answer.Addr()}, nil
+			}
+			for range 10 {
+				g.origins.note(core.Header{From: tc.sender}, tc.from)
+				g.Send("b", "b.test:7", core.Message{Type: core.MsgHB, Attachment: make([]byte, maxPacketBytes)})
+				g.names.wg.Wait()
+				answer = moved
+				<-time.After(100 * time.Millisecond)
+			}
+			if got := (<-g.packets).ap; got != tc.want {
+				t.Errorf("%s: after a second, messages go to %v, want %v", name, got, tc.want)
+			}
+		})
+	}
+}

@@ -12,7 +12,7 @@ import (
 const (
 	refreshAfter   = 15 * time.Second // an older address is resolved again, and used until then
 	resolveTimeout = 3 * time.Second
-	retryAfter     = time.Second
+	retryAfter     = time.Second / 2 // replaces refreshAfter while there is no address, or the node there is silent
 )
 
 // resolver resolves host:port to ip:port and never blocks its caller. A name that was not resolved yet has no
@@ -43,6 +43,11 @@ func newResolver(ctx context.Context) *resolver {
 
 // resolve returns the address. ok is false while it is unknown.
 func (r *resolver) resolve(addr string) (ap netip.AddrPort, ok bool) {
+	return r.cached(addr, refreshAfter)
+}
+
+// cached is resolve with the age at which the name is resolved again.
+func (r *resolver) cached(addr string, age time.Duration) (ap netip.AddrPort, ok bool) {
 	if ap, err := netip.ParseAddrPort(addr); err == nil {
 		return ap, true
 	}
@@ -54,11 +59,11 @@ func (r *resolver) resolve(addr string) (ap netip.AddrPort, ok bool) {
 	if err != nil {
 		return netip.AddrPort{}, false
 	}
-	ip := r.host(host)
+	ip := r.host(host, age)
 	return netip.AddrPortFrom(ip, uint16(p)), ip.IsValid()
 }
 
-func (r *resolver) host(host string) netip.Addr {
+func (r *resolver) host(host string, age time.Duration) netip.Addr {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e := r.hosts[host]
@@ -69,11 +74,10 @@ func (r *resolver) host(host string) netip.Addr {
 		e = &hostEntry{}
 		r.hosts[host] = e
 	}
-	age := refreshAfter
 	if !e.ip.IsValid() {
 		age = retryAfter
 	}
-	if !e.busy && r.ctx.Err() == nil && (e.asked.IsZero() || time.Since(e.asked) > age) {
+	if !e.busy && r.ctx.Err() == nil && time.Since(e.asked) > age {
 		e.busy, e.asked = true, time.Now()
 		r.wg.Go(func() { r.refresh(host, e) })
 	}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -262,7 +263,7 @@ func TestLongMessagesOverlap(t *testing.T) {
 	defer l.Close() //nolint:errcheck // a test's
 	ctx, cancel := context.WithCancel(t.Context())
 	g := &gossip{
-		ctx: ctx, count: &counters{}, names: newResolver(ctx),
+		ctx: ctx, count: &counters{},
 		sockets: &gossipTransport{network: SystemNetwork(), sessions: a}, long: map[core.NodeID]chan outgoing{},
 	}
 	defer g.wg.Wait()
@@ -270,7 +271,8 @@ func TestLongMessagesOverlap(t *testing.T) {
 	for range 5 { // a slow machine may exceed the deadline of a connection
 		var conns [2]net.Conn
 		for range conns {
-			g.queue(g.streamQueue("b"), outgoing{to: "b", addr: l.Addr().String(), b: []byte("long")})
+			to := netip.MustParseAddrPort(l.Addr().String())
+			g.queue(g.streamQueue("b"), outgoing{to: "b", ap: to, b: []byte("long")})
 		}
 		for i := range conns {
 			if conns[i], err = l.Accept(); err != nil {

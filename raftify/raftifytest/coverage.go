@@ -84,7 +84,7 @@ func (c *Cluster) count(n *Node, e core.Event) {
 	if name != "" {
 		c.Count[name]++
 	}
-	if n.core.Backoff() >= 2 {
+	if n.core.Status().Backoff >= 2 {
 		c.Count["back-off doubled twice"]++
 	}
 }

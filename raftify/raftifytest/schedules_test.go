@@ -151,7 +151,7 @@ func lowerTermGrant(passive func(r *run)) func(t *testing.T, off func(*core.Core
 			passive(r)
 			r.Crash("1")
 			vote := func(e raftifytest.Packet) bool { return e.Msg.Type == core.MsgVote }
-			for failed := r.Node("3").Core().Backoff(); r.Node("3").Core().Backoff() == failed; {
+			for failed := r.Node("3").Core().Status().Backoff; r.Node("3").Core().Status().Backoff == failed; {
 				r.Net.Take(vote)
 				if err := r.Run(time.Millisecond / 4); err != nil {
 					return err

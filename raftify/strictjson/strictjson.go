@@ -216,8 +216,7 @@ func nameOf(path string) string {
 
 // fieldByKey returns the type of the struct field whose key is exactly key.
 func fieldByKey(typ reflect.Type, key string) (reflect.Type, bool) {
-	for i := range typ.NumField() { //nolint:modernize // raftify builds with Go 1.25
-		f := typ.Field(i)
+	for f := range typ.Fields() {
 		if HasKey(f) && KeyOf(f) == key {
 			return f.Type, true
 		}
@@ -227,8 +226,7 @@ func fieldByKey(typ reflect.Type, key string) (reflect.Type, bool) {
 
 func keysOf(typ reflect.Type) []string {
 	var keys []string
-	for i := range typ.NumField() { //nolint:modernize // raftify builds with Go 1.25
-		f := typ.Field(i)
+	for f := range typ.Fields() {
 		if HasKey(f) {
 			keys = append(keys, KeyOf(f))
 		}

@@ -104,8 +104,7 @@ func newLayout(t reflect.Type, r rule, all, unused map[string]rule) layout {
 	switch kind := t.Kind(); {
 	case r.during == never, kind >= reflect.Bool && kind <= reflect.Uint64, kind == reflect.String:
 	case kind == reflect.Struct:
-		for i := range t.NumField() { //nolint:modernize // raftify builds with Go 1.25
-			field := t.Field(i)
+		for field := range t.Fields() {
 			name := t.Name() + "." + field.Name
 			delete(unused, name)
 			l.parts = append(l.parts, newLayout(field.Type, all[name], all, unused))
