@@ -154,9 +154,6 @@ validator-deb: validator ## its Debian package, in dist/
 validator-test: ## a validator on three machines of a real CometBFT testnet, with faults (TESTFLAGS=-gaia, -horcrux)
 	$(GO) -C cmd/validator test -timeout 60m -count=1 -v ./testnet $(TESTFLAGS)
 
-raftify-module: ## dist/raftify: the election as a module of its own, without baton's dependencies
-	scripts/raftifymodule/build.sh dist
-
 ##@ More benchmarks (flags: BENCHFLAGS)
 
 bench-failover: ## time without service after the leader is killed, compared with etcd
@@ -238,7 +235,6 @@ part-browser: build market-build
 PLATFORMS ?= linux/arm64 darwin/arm64 freebsd/amd64
 part-systems:
 	for p in $(PLATFORMS); do CGO_ENABLED=0 GOOS=$${p%/*} GOARCH=$${p#*/} $(GO) build ./cmd/baton ./raftify/example; done
-	GO="$(GO)" scripts/raftifymodule/test.sh
 
 part-chaos: gotest
 	@scripts/setup.sh race
