@@ -23,6 +23,7 @@ type Config struct {
 	//
 	// A shorter list alone takes no vote away before KickAfter. To go from five nodes to three, let the two call
 	// [Node.Leave] and stop, one after the other. Then restart the three with the shorter list, one at a time.
+	// Status goes on listing the two, without a vote.
 	Peers map[string]string
 	// Encrypt is the secret key of the cluster: 16, 24 or 32 random bytes.
 	Encrypt []byte

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
@@ -251,7 +252,7 @@ func TestLostVotes(t *testing.T) {
 		}
 		c.active()
 		c.loseDisks("c")
-		c.await("c is a learner", func() bool { return c.nodes["c"].Status().State == "learner" })
+		c.await("c is a learner", func() bool { return c.nodes["c"].Status().Leader != "" })
 		c.close("b")
 		c.after(2 * settle)
 		c.wantLog(`needs a majority of the voters" id=a unreachable=[b@b.test:1] lost_directories=[]`)
@@ -260,13 +261,35 @@ func TestLostVotes(t *testing.T) {
 			t.Errorf("%q runs the job, or a node is ready", id)
 		}
 		c.wantLog(`the register is lost then" id=a unreachable=[] lost_directories=[b]`)
-		c.wantLog(`kept their directories" id=b`)
+		c.wantLog(`restart this node" id=b`)
 		c.close(c.ids...)
 		c.after(time.Second)
 		c.log.Reset()
 		c.loseDisks(c.ids...)
 		c.active()
 		c.wantLog("a new cluster begins")
+	})
+}
+
+// TestReturnedDiskIsNotLost: the log must not advise to empty directories because of an earlier start without a disk.
+func TestReturnedDiskIsNotLost(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		c.start(work, c.ids...)
+		c.active()
+		for _, dir := range []string{t.TempDir(), c.dir} {
+			c.close("b")
+			c.dir = dir
+			c.start(work, "b")
+			c.after(200 * time.Millisecond)
+		}
+		c.active()
+		c.close("b", "c")
+		c.after(settle)
+		lost := make(chan []core.NodeID)
+		c.nodes["a"].driver.Post(func(now core.Instant, k *core.Core) { lost <- k.LostVoters(now) })
+		if ids := <-lost; ids != nil {
+			t.Errorf("%v count as lost", ids)
+		}
 	})
 }
 

@@ -42,6 +42,9 @@ func (n *Node) Status() Status {
 		ID: string(n.driver.ID()), State: d.Role.String(), Leader: string(d.Leader), Term: uint64(d.Term),
 		JobRunning: n.jobRunning.Load(),
 	}
+	if d.Cfg.Version.Ver == 0 {
+		s.State = core.RoleLearner.String()
+	}
 	for _, m := range n.driver.Members() {
 		s.Members = append(s.Members, Member{ID: string(m.ID), Addr: m.Addr, Voter: m.Voter, Alive: m.Alive})
 	}
@@ -75,7 +78,7 @@ func (n *Node) OnLeader(f func(id string)) {
 func (n *Node) warnAtBootstrap(e core.Event) {
 	if e.Kind == core.EventBootstrapped {
 		n.log.Warn("a new cluster begins, with an empty register and with tokens from the clock. "+
-			"Unless this is the first start, all directories were lost",
+			"Unless this is the first start, all directories were lost. If they return, so do their lower tokens",
 			"id", n.driver.ID(), "tokens_above", uint64(e.Term)*driver.TokensPerTerm)
 	}
 }
@@ -110,7 +113,7 @@ func (n *Node) explainNoLeader(now core.Instant, c *core.Core) {
 	switch voters := len(s.Cfg.Voters()); {
 	case voters == 0 && n.clusterExists.Load():
 		log.Warn("no leader: this node has a new directory, and only a leader can admit it to the existing cluster. " +
-			"See the logs of the nodes that have kept their directories")
+			"See the logs of the nodes that have kept their directories. If there are none, restart this node")
 	case voters == 0:
 		log.Warn("no leader: the first start needs all expected nodes, with the same peers and the same key")
 	case voters-len(lost) < s.Cfg.Majority():

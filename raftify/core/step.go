@@ -171,6 +171,9 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer boo
 	if c.opt.Membership != nil {
 		c.mem.heard[h.From] = heardFrom{h.Inc, now}
 	}
+	if c.mem.announced[h.From].inc != h.Inc {
+		delete(c.mem.announced, h.From) // the member's directory is not lost
+	}
 	c.beginColdStart(now)
 	return nil
 }
