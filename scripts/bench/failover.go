@@ -21,10 +21,11 @@ type failoverOptions struct {
 
 // Ways to kill a leader.
 const (
-	killWorker = "worker" // only the worker process; the supervisor informs the other nodes
-	killAll    = "all"    // worker and supervisor at the same time, so nothing informs the other nodes
-	killFreeze = "freeze" // SIGSTOP to both; as after a power loss, the node neither answers nor rejects anything
-	killStop   = "stop"   // SIGTERM to the supervisor; the node transfers the leadership
+	killWorker    = "worker"    // only the worker process; the supervisor informs the other nodes
+	killAll       = "all"       // worker and supervisor at the same time, so nothing informs the other nodes
+	killFreeze    = "freeze"    // SIGSTOP to both; as after a power loss, the node neither answers nor rejects anything
+	killPartition = "partition" // the leader runs on, but all of its packets are lost
+	killStop      = "stop"      // SIGTERM to the supervisor; the node transfers the leadership
 )
 
 // runFailover kills the leader of each cluster repeatedly. It reports the time until another node acknowledges a
@@ -32,22 +33,29 @@ const (
 func runFailover(ctx context.Context, bed *testbed, args []string) error {
 	var o failoverOptions
 	fs := bed.comparisonFlags("bench failover", 17600)
-	fs.StringVar(&o.how, "how", killAll, "kind of kill: worker, all, freeze or stop")
+	fs.StringVar(&o.how, "how", killAll, "kind of kill: worker, all, freeze, partition or stop")
 	fs.IntVar(&o.kills, "kills", 20, "number of kills for each cluster")
 	fs.Var(&bed.timing, "timing", "baton's heartbeat and election timeout, such as 10ms/100ms")
 	fs.Var(&bed.etcdTiming, "etcd-timing", "etcd's heartbeat and election timeout; etcd's own default is 100ms/1s")
+	err := fs.Parse(args)
+	if err == nil && o.how == killPartition {
+		bed.network, err = newNetwork(ctx)
+	}
+	if err != nil {
+		return err
+	}
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
-	if !slices.Contains([]string{killWorker, killAll, killFreeze, killStop}, o.how) {
-		return fmt.Errorf("--how is %q; want worker, all, freeze or stop", o.how)
+	if !slices.Contains([]string{killWorker, killAll, killFreeze, killPartition, killStop}, o.how) {
+		return fmt.Errorf("--how is %q; want worker, all, freeze, partition or stop", o.how)
 	}
 	if err := bed.startAll(ctx, peerEtcd); err != nil {
 		return err
 	}
 	var all []*failover
 	for _, s := range bed.systems {
-		all = append(all, &failover{how: o.how, s: s, nonces: make([]uint64, nodes)})
+		all = append(all, &failover{how: o.how, s: s, network: bed.network, nonces: make([]uint64, nodes)})
 	}
 	for kill := range o.kills {
 		for i := range all { // the order is reversed after each round
@@ -84,10 +92,11 @@ func runFailover(ctx context.Context, bed *testbed, args []string) error {
 }
 
 type failover struct {
-	how    string
-	s      *system
-	nonces []uint64 // next nonce of each node's probe
-	took   []time.Duration
+	how     string
+	s       *system
+	network *network
+	nonces  []uint64 // next nonce of each node's probe
+	took    []time.Duration
 }
 
 // measure waits until all nodes have caught up, kills the leader and starts it again. It returns the time until the
@@ -136,6 +145,8 @@ func (f *failover) measure(ctx context.Context) (time.Duration, error) {
 		leader.SignalKill()
 	case killFreeze:
 		err = leader.Signal(syscall.SIGSTOP)
+	case killPartition:
+		err = f.network.cut(ctx, f.s.hosts[leader.Index])
 	case killStop:
 		leader.Process().Expect()
 		err = syscall.Kill(leader.Process().PID(), syscall.SIGTERM)
@@ -162,6 +173,8 @@ func (f *failover) measure(ctx context.Context) (time.Duration, error) {
 	switch how {
 	case killFreeze:
 		err = leader.Signal(syscall.SIGCONT)
+	case killPartition:
+		err = f.network.heal(ctx, f.s.hosts[leader.Index])
 	case killAll, killStop:
 		<-leader.Process().Ended()
 		err = leader.Start()

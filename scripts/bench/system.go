@@ -35,6 +35,7 @@ const (
 type system struct {
 	*launch.Cluster
 	name   string
+	hosts  []string    // of the nodes; nil on loopback
 	nonces []uint64    // the load generator's acknowledged transactions, by account
 	fsyncs proc.Fsyncs // counts only with testbed.countFsyncs
 }

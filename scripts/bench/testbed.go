@@ -31,6 +31,7 @@ type testbed struct {
 	timing, etcdTiming baseline.Timing // a zero timing leaves baton's defaults
 
 	launcher  *launch.Launcher
+	network   *network // nil: loopback
 	systems   []*system
 	temporary bool // dir was not given
 }
@@ -117,6 +118,7 @@ func (t *testbed) add(name string) (*system, int) {
 // addBaton writes the files of a cluster. binary may be a whole command, such as "nice -n 5 baton".
 func (t *testbed) addBaton(name, binary string, files config.InitOptions) (s *system, err error) {
 	s, files.BasePort = t.add(name)
+	s.hosts = files.Hosts
 	files.Nodes = nodes
 	files.ChainID = chainID
 	return s, s.Init(config.Program{Name: "baton"}, strings.Fields(binary), files)
@@ -131,7 +133,11 @@ func (t *testbed) path(name string) string {
 }
 
 func (t *testbed) startBaton(ctx context.Context, name, binary, directory string) error {
-	s, err := t.addBaton(name, binary, config.InitOptions{Out: t.path(directory), Fund: funds()})
+	hosts, err := t.network.addHosts(ctx, nodes)
+	if err != nil {
+		return err
+	}
+	s, err := t.addBaton(name, binary, config.InitOptions{Out: t.path(directory), Fund: funds(), Hosts: hosts})
 	if err != nil {
 		return err
 	}
@@ -153,6 +159,9 @@ func (t *testbed) start(ctx context.Context, s *system) error {
 		for _, n := range s.Nodes {
 			n.Host = &s.fsyncs
 		}
+	}
+	for i, host := range s.hosts {
+		s.Nodes[i].Command = append([]string{"nsenter", "--net=/run/netns/" + host}, s.Nodes[i].Command...)
 	}
 	return s.start(ctx)
 }
@@ -183,8 +192,15 @@ func (t *testbed) startPeer(ctx context.Context, name string) error {
 	if name == peerComet {
 		size = validators
 	}
+	if s.hosts, err = t.network.addHosts(ctx, size); err != nil {
+		return err
+	}
 	for i := range size {
-		addr := func(k int) string { return fmt.Sprintf("127.0.0.1:%d", port+launch.PortStep*i+k) }
+		host := "127.0.0.1"
+		if s.hosts != nil {
+			host = s.hosts[i]
+		}
+		addr := func(k int) string { return fmt.Sprintf("%s:%d", host, port+launch.PortStep*i+k) }
 		m := baseline.Member{ID: fmt.Sprint("node", i+1), Raft: addr(0), Forward: addr(1), API: addr(2)}
 		members = append(members, m)
 		file := filepath.Join(t.path(name), m.ID, "config.json")

@@ -1,0 +1,65 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"syscall"
+)
+
+// insideVariable is set in the process that has namespaces of its own.
+const insideVariable = "BATON_BENCH_INSIDE"
+
+// network gives each node a network namespace, and connects them by a bridge. A namespace and its port of the bridge
+// are named after the node's address.
+type network struct{ hosts int }
+
+// newNetwork first replaces this process by one in new namespaces, so that nothing is left on the machine. It needs
+// iproute2, and root or user namespaces.
+func newNetwork(ctx context.Context) (*network, error) {
+	if os.Getenv(insideVariable) == "" {
+		args := append([]string{"env", insideVariable + "=1", "unshare", "--map-root-user", "--net", "--mount"},
+			os.Args...)
+		return nil, syscall.Exec("/usr/bin/env", args, os.Environ())
+	}
+	return &network{}, shell(ctx, `mount -t tmpfs none /run
+		ip link add switch up type bridge
+		ip address add 10.99.0.254/24 dev switch`, "")
+}
+
+// addHosts returns the addresses of new hosts, or nil if n is nil.
+func (n *network) addHosts(ctx context.Context, count int) (hosts []string, err error) {
+	if n == nil {
+		return nil, nil
+	}
+	for range count {
+		n.hosts++
+		host := fmt.Sprint("10.99.0.", n.hosts)
+		hosts = append(hosts, host)
+		if err := shell(ctx, `ip netns add $0
+			ip link add $0 up master switch type veth peer name eth0 netns $0
+			ip -n $0 address add $0/24 dev eth0
+			ip -n $0 link set eth0 up
+			ip -n $0 link set lo up`, host); err != nil {
+			return nil, err
+		}
+	}
+	return hosts, nil
+}
+
+// cut drops all packets from and to a host, whose link stays up.
+func (*network) cut(ctx context.Context, host string) error {
+	return shell(ctx, "exec bridge link set dev $0 state disabled", host)
+}
+
+func (*network) heal(ctx context.Context, host string) error {
+	return shell(ctx, "exec bridge link set dev $0 state forwarding", host)
+}
+
+func shell(ctx context.Context, script, host string) error {
+	if out, err := exec.CommandContext(ctx, "sh", "-ec", script, host).CombinedOutput(); err != nil {
+		return fmt.Errorf("change the network: %w: %s", err, out)
+	}
+	return nil
+}
