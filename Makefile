@@ -134,6 +134,9 @@ sim-long: ## continue the records in testdata/long.json of all simulators (LONG=
 explore: ## all states of three nodes of the election, within bounds (TESTFLAGS=-deep takes hours and gigabytes)
 	$(GO) test -timeout 0 -count=1 -run '^TestExplore$$' -v ./raftify/raftifytest/explore $(TESTFLAGS)
 
+model: ## all states of an abstract model of the protocol, within bounds, and a schedule for each missing condition
+	$(GO) test -timeout 0 -count=1 -v ./scripts/model -deep
+
 FUZZTIME ?= 30s
 fuzz: ## each fuzz target (FUZZTIME=30s)
 	scripts/fuzz.sh '$(FUZZTIME)'
