@@ -75,7 +75,7 @@ test-release: ## all tests that .ci/run leaves out, as root; PART=guides runs on
 DURATION ?= 15m
 CHAOS    := bin/baton-chaos
 SWITCHES  = $(filter --injected --mutants,$(CHAOSFLAGS))
-chaos: chaos-build ## partitions, kills and pauses in real clusters, as root (DURATION=15m; CHAOSFLAGS=--injected, --mutants)
+chaos: chaos-build ## partitions, kills and pauses in real clusters, as root (DURATION=15m; CHAOSFLAGS=--soak, --injected, --mutants)
 ifneq ($(SWITCHES),)
 	$(GO) run ./scripts/mutants bin/_mutants
 	$(GO) build $(MUTANTS) -ldflags '$(LDFLAGS)' -o bin/baton-faults ./cmd/baton

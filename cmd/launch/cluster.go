@@ -19,7 +19,7 @@ import (
 
 // Cluster is a set of nodes, each of which is a process. Add all nodes before other goroutines use the cluster.
 type Cluster struct {
-	// Nodes are the processors. Roles are the indexers, and the listeners, approvers and submitters of a bridge.
+	// Nodes are the processors. Roles are the replicas, the indexers, and the nodes of a bridge.
 	Nodes, Roles []*Node
 	Genesis      *chain.Genesis
 	// HTTP sends the requests of the cluster's clients.
@@ -53,7 +53,7 @@ func (c *Cluster) Init(program config.Program, binary []string, opts config.Init
 		if i < len(files.Configs)-opts.Indexers {
 			c.Add(path, files.APIURLs[i], command...)
 		} else {
-			c.Roles = append(c.Roles, c.newNode(path, files.APIURLs[i], command))
+			c.AddRole(path, files.APIURLs[i], command...)
 		}
 	}
 	c.Genesis, err = program.LoadGenesis(filepath.Join(opts.Out, "genesis.json"))
@@ -66,6 +66,11 @@ func (c *Cluster) Add(configFile, url string, command ...string) *Node {
 	n.Index = len(c.Nodes)
 	c.Nodes = append(c.Nodes, n)
 	return n
+}
+
+// AddRole is Add for a node that is no processor.
+func (c *Cluster) AddRole(configFile, url string, command ...string) {
+	c.Roles = append(c.Roles, c.newNode(configFile, url, command))
 }
 
 func (c *Cluster) newNode(configFile, url string, command []string) *Node {

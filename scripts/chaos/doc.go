@@ -23,6 +23,12 @@
 //
 // Times without service are reported, but no run fails because of them. They depend on the load of the machine.
 //
+// With --soak one cluster runs for the whole duration, with pruning, a replica and an indexer. Clients use these two as
+// well. They share the clients' host and its network faults. A second replica keeps all blocks, and all other nodes and
+// the index are checked against it. The first processor, the replica and the indexer are never restarted. The run also
+// fails unless their memory, goroutines and open files are level (internal/usage). Small caches and a warm-up make that
+// visible within an hour. The disks do grow, because receipts stay for at least a day; the report has that growth.
+//
 // The program needs Linux, and either root or a kernel that allows user namespaces. It changes nothing outside its
 // sandbox, so nothing has to be cleaned up, not even after SIGKILL.
 //

@@ -32,6 +32,8 @@ func main() {
 // exitUnavailable is the exit status if this machine cannot create a sandbox. It differs from that of a failure.
 const exitUnavailable = 77
 
+const defaultRate = 120
+
 // settings are the values of the command line.
 type settings struct {
 	binary      string
@@ -40,6 +42,7 @@ type settings struct {
 	seed        uint64
 	rate        float64
 	short       bool
+	soak        bool
 	only        []string
 	out         string
 	summary     string
@@ -103,11 +106,13 @@ func parse(args []string) (*settings, bool, error) {
 	f.DurationVar(&s.duration, "duration", 15*time.Minute,
 		"total time of fault injection, divided between the clusters")
 	f.Uint64Var(&s.seed, "seed", 0, "seed for the choice of faults (default: a random seed, which is printed)")
-	f.Float64Var(&s.rate, "rate", 120, "operations per second that all clients attempt together")
+	f.Float64Var(&s.rate, "rate", defaultRate, "operations per second that all clients attempt together")
 	f.BoolVar(&s.short, "short", false, "inject fewer kinds of faults, and end each fault sooner")
+	f.BoolVar(&s.soak, "soak", false,
+		"test only the first cluster, with pruning, replicas and an index, and look for leaks; meant for an hour")
 	only := f.String("only", "", "inject only these kinds of faults, separated by commas (see --list)")
 	f.StringVar(&s.out, "out", "chaos-report", "directory of the report")
-	f.StringVar(&s.summary, "summary", "", "also write a summary in Markdown to this file")
+	f.StringVar(&s.summary, "summary", "", "also write a record in Markdown to this file; needs a clean checkout")
 	f.BoolVar(&s.keep, "keep", false,
 		"keep logs, traces and data directories in the report's directory even if the run passes")
 	f.DurationVar(&s.hold, "hold", 6*time.Second, "longest duration of one fault")
@@ -138,6 +143,9 @@ func parse(args []string) (*settings, bool, error) {
 			return nil, false, fmt.Errorf("--nodes is %q; want 3, 5 or 3,5", *nodes)
 		}
 		s.nodes = append(s.nodes, n)
+	}
+	if s.soak {
+		s.nodes = s.nodes[:1]
 	}
 	if *only != "" {
 		s.only = strings.Split(*only, ",")

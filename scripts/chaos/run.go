@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/sim/judge"
 	"github.com/baton-ha/baton/node/sim/judge/histories"
 	"github.com/baton-ha/baton/node/sim/load"
+	"github.com/baton-ha/baton/raftify/raftifytest/long"
 	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
 	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
 	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
@@ -28,6 +29,13 @@ import (
 
 // run executes all tests inside the sandbox and writes the report. It returns true if all clusters passed.
 func run(ctx context.Context, s *settings) (bool, error) {
+	var source long.Source
+	if s.summary != "" {
+		var err error
+		if source, err = long.CleanSource(); err != nil {
+			return false, fmt.Errorf("--summary: %w", err)
+		}
+	}
 	if err := os.MkdirAll(s.out, 0o755); err != nil {
 		return false, err
 	}
@@ -43,7 +51,7 @@ func run(ctx context.Context, s *settings) (bool, error) {
 	s.binary = program
 	res := &report.Result{
 		OK: true, Version: strings.TrimSpace(string(out)), Machine: machine(), Began: time.Now().Format(time.RFC3339),
-		Seed: s.seed,
+		Seed: s.seed, Source: source,
 		Command: fmt.Sprintf("baton-chaos --seed %d --nodes %s --duration %v%s", s.seed, joinInts(s.nodes), s.duration,
 			commandFlags(s)),
 	}
@@ -65,6 +73,7 @@ func run(ctx context.Context, s *settings) (bool, error) {
 	if err := errors.Join(
 		res.WriteJSON(filepath.Join(s.out, "report.json")),
 		res.WriteHTML(filepath.Join(s.out, "report.html")),
+		res.WritePlot(filepath.Join(s.out, "usage.svg")),
 	); err != nil {
 		return false, fmt.Errorf("write the report: %w", err)
 	}
@@ -111,6 +120,12 @@ func commandFlags(s *settings) string {
 	if s.short {
 		text += " --short"
 	}
+	if s.soak {
+		text += " --soak"
+	}
+	if s.rate != defaultRate {
+		text += fmt.Sprint(" --rate ", s.rate)
+	}
 	if len(s.only) > 0 {
 		text += " --only " + strings.Join(s.only, ",")
 	}
@@ -144,6 +159,7 @@ type testbed struct {
 	watch  *launch.Watcher
 	world  *nemesis.World
 	hosts  []*sandbox.Host
+	soak   *soak // nil without --soak
 }
 
 const (
@@ -209,7 +225,11 @@ func (t *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
 		return err
 	}
 	t.fabric = fabric.New(seed, t.s.rtt, nodes, append(devices, own)...)
-	t.load = load.New(load.Config{Groups: groups, Members: members, Readers: readers, Rate: t.s.rate, Seed: seed})
+	clients := load.Config{Groups: groups, Members: members, Readers: readers, Rate: t.s.rate, Seed: seed}
+	if t.s.soak {
+		clients.Bursts = warmUpAccounts
+	}
+	t.load = load.New(clients)
 	var env []string
 	if t.s.rule != "" {
 		env = append(env, "BATON_BREAK="+t.s.rule)
@@ -217,12 +237,19 @@ func (t *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
 	if t.cl, err = cluster.New(ctx, cluster.Options{
 		Binary: t.s.binary, Dir: t.dir, Hosts: t.hosts, Fund: t.load.Fund(), DiskBytes: diskBytes,
 		Level: t.s.performance, Env: env,
-		Versions: versions(),
+		Versions: versions(), Replicas: t.s.soak,
 	}); err != nil {
 		return err
 	}
-	return launch.Start(t.cl.Cluster.Nodes...)
+	if t.s.soak {
+		if t.soak, err = newSoak(t.cl); err != nil {
+			return err
+		}
+	}
+	return launch.Start(t.allNodes()...)
 }
+
+func (t *testbed) allNodes() []*launch.Node { return slices.Concat(t.cl.Roles, t.cl.Cluster.Nodes) }
 
 // versions returns the names under which the nodes have the application, the newest first. A run has fewer upgrades
 // than that.
@@ -254,15 +281,24 @@ func (t *testbed) close(keep string) error {
 func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 	// The checks at the end also run if the user interrupts the faults.
 	after := context.WithoutCancel(ctx)
-	t.watch = t.cl.Watch(100*time.Millisecond, 500*time.Millisecond)
+	poll := 100 * time.Millisecond
+	if t.soak != nil {
+		poll = 250 * time.Millisecond // to save CPU time
+	}
+	t.watch = t.cl.Watch(poll, 500*time.Millisecond)
 	defer t.watch.Close()
 	t.world = &nemesis.World{
 		Cluster: t.cl, Watcher: t.watch, Fabric: t.fabric, Load: t.load, Home: len(t.cl.Nodes), Injected: t.s.injected,
 		Log: func(format string, args ...any) { fmt.Printf(format+"\n", args...) },
 	}
+	urls := t.cl.URLs()
+	if t.soak != nil {
+		t.world.Spared = t.soak.processor
+		urls = append(urls, t.soak.replica.URL, t.soak.indexer.URL)
+	}
 	loading, stopLoading := context.WithCancel(after)
 	defer stopLoading()
-	if err := t.load.Start(loading, t.cl.Genesis.ChainID, t.cl.URLs()); err != nil {
+	if err := t.load.Start(loading, t.cl.Genesis.ChainID, urls); err != nil {
 		return nil, err
 	}
 	if err := t.world.WaitHealthy(ctx, recoveryLimit); err != nil {
@@ -286,7 +322,12 @@ func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 	}
 	fmt.Printf("\n%d nodes, seed %d: injecting %d kinds of faults for %v\n", len(t.cl.Nodes), seed, len(kinds),
 		plan.Duration)
-	out := nemesis.Run(ctx, t.world, plan)
+	var out nemesis.Outcome
+	if t.soak != nil {
+		out = t.soakFaults(ctx, plan)
+	} else {
+		out = nemesis.Run(ctx, t.world, plan)
+	}
 	end := time.Since(t.load.StartedAt)
 	finishing, cancel := context.WithTimeout(after, recoveryLimit)
 	t.load.Finish(finishing)
@@ -307,12 +348,17 @@ func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 	}
 	fmt.Println("checking the history and the chains")
 	r.Verdicts = t.verdicts(after, r)
+	if t.soak != nil {
+		r.Verdicts = append(r.Verdicts, t.soak.usage.Check()...)
+		r.Usage = &t.soak.usage
+		r.Notes = t.soak.notes
+	}
 	return r, nil
 }
 
 // verdicts runs all checks. A node that does not answer is a failure too.
 func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute)
 	defer cancel()
 	ops := t.load.Ops()
 	all := []*judge.Verdict{t.checkProcesses(), t.checkLeaders()}
@@ -328,12 +374,25 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 	if err != nil {
 		return failed(err)
 	}
-	blocks, vs, err := judge.CheckChains(ctx, t.cl.Genesis, nodes, chain.Renamed(chain.Ledger{}, versions())...)
+	whole := nodes // those with all blocks
+	if t.soak != nil {
+		replicas, err := t.soak.sources(ctx, t.watch.Height())
+		if err != nil {
+			return failed(err)
+		}
+		whole = replicas[:1]
+		nodes = append(nodes, replicas...)
+	}
+	blocks, vs, err := judge.CheckChains(ctx, t.cl.Genesis, whole, chain.Renamed(chain.Ledger{}, versions())...)
 	if err != nil {
 		return failed(err)
 	}
 	r.Height = uint64(blocks.Height)
 	all = append(all, vs...)
+	if t.soak != nil {
+		all = append(all, t.soak.checkPruned(ctx, blocks), t.soak.checkIndex(ctx, blocks))
+		ops = append(ops, t.soak.warmUpOps...)
+	}
 	money, err := blocks.CheckBalances(ctx, t.load.Fund(), nodes)
 	if err != nil {
 		return failed(err)
@@ -341,8 +400,13 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 	limit := min(max(30*time.Second, time.Duration(r.Duration/10)*time.Second), 5*time.Minute)
 	all = append(all, blocks.CheckReceipts(ops, t.load.Violations()), money,
 		blocks.CheckOrder(ops, t.load.Accounts, t.load.Fund()),
-		histories.CheckLinearizable(ops, groups, members, blocks, limit))
+		histories.CheckLinearizable(t.load.Ops(), groups, members, blocks, limit))
 	all = append(all, t.checkDataDirs(ctx)) // stops the nodes, which completes their traces
+	if t.soak != nil {
+		if err := t.soak.measureDisks(blocks); err != nil {
+			r.Problems = append(r.Problems, err.Error())
+		}
+	}
 	return append(all, t.checkTraces(blocks)...)
 }
 
@@ -399,17 +463,17 @@ func (t *testbed) checkTraces(c *judge.Chain) []*judge.Verdict {
 // checkDataDirs stops all nodes and verifies each data directory with `baton block verify`.
 func (t *testbed) checkDataDirs(ctx context.Context) *judge.Verdict {
 	v := judge.NewVerdict("every data directory is intact after its node has stopped", "R24 R25")
-	for _, n := range t.cl.Nodes {
+	for _, n := range t.allNodes() {
 		if _, err := n.Terminate(ctx, time.Minute); err != nil {
 			v.Fail("%v", err)
 		}
 	}
-	for _, n := range t.cl.Nodes {
+	for _, n := range t.allNodes() {
 		if _, err := t.cl.Baton(ctx, "block", "verify", "--config", n.Config); err != nil {
 			v.Fail("%s: %v", n.ID, err)
 		}
 	}
-	return v.Describe("%d directories verified with baton block verify", len(t.cl.Nodes))
+	return v.Describe("%d directories verified with baton block verify", len(t.allNodes()))
 }
 
 // addObservations adds the watcher's samples to the report.

@@ -44,6 +44,8 @@ type Options struct {
 	// Versions are the names under which the nodes have the application, the newest first. The genesis file has the
 	// last name.
 	Versions []string
+	// Replicas adds two replicas and an indexer to Roles, in this order. They run on the host of this program.
+	Replicas bool
 }
 
 // Cluster is a set of nodes. Create it with [New].
@@ -66,6 +68,11 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 	for key, amount := range o.Fund {
 		args = append(args, "--fund", key+"="+strconv.FormatUint(amount, 10))
 	}
+	var roles []string
+	if o.Replicas {
+		args = append(args, "--replicas", "2", "--indexers", "1")
+		roles = []string{"replica1", "replica2", "indexer1"}
+	}
 	c := &Cluster{Cluster: launch.NewCluster(), opts: o}
 	if _, err := c.Baton(ctx, args...); err != nil {
 		return nil, err
@@ -73,6 +80,15 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 	var err error
 	if c.Genesis, err = (config.Program{}).LoadGenesis(filepath.Join(o.Dir, "cluster", "genesis.json")); err != nil {
 		return nil, fmt.Errorf("read genesis: %w", err)
+	}
+	for _, id := range roles {
+		file := filepath.Join(o.Dir, "cluster", id, "config.json")
+		cfg, err := config.Program{Name: "baton"}.Load(file)
+		if err != nil {
+			return nil, err
+		}
+		c.AddRole(file, "http://"+cfg.API.Listen,
+			o.Binary, "run", "--config", file, "--versions", strings.Join(o.Versions, ","))
 	}
 	for i, h := range o.Hosts {
 		id := "node" + strconv.Itoa(i+1)

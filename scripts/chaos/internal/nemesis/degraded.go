@@ -18,7 +18,7 @@ import (
 const noticeLimit = 45 * time.Second
 
 // degradedKinds are the faults with which a node works, but badly. Those that check status last until it names the
-// node, so short runs leave them out.
+// node, so short runs leave them out. So do soak runs, which look for leaks and need many faults for that.
 func degradedKinds() []Kind {
 	return []Kind{
 		{
@@ -26,17 +26,17 @@ func degradedKinds() []Kind {
 			Text: "each node can send only 10 to 20 Mbit/s to the others", inject: narrowLinks,
 		},
 		{
-			Name: "far-leader", Class: Network, MinNodes: 3, Exclusive: true,
+			Name: "far-leader", Class: Network, MinNodes: 3, Exclusive: true, needs: noneSpared,
 			Text:   "the leader's links take 50 ms more in each direction; status must name it",
 			inject: slowLeaderLinks(fabric.Rule{Delay: 50 * time.Millisecond}),
 		},
 		{
-			Name: "lossy-leader", Class: Network, MinNodes: 3, Exclusive: true,
+			Name: "lossy-leader", Class: Network, MinNodes: 3, Exclusive: true, needs: noneSpared,
 			Text:   "the leader's links lose a quarter of the packets; status must name it",
 			inject: slowLeaderLinks(fabric.Rule{Loss: 0.25}),
 		},
 		{
-			Name: "starved-leader", Class: Process, MinNodes: 3, Exclusive: true,
+			Name: "starved-leader", Class: Process, MinNodes: 3, Exclusive: true, needs: noneSpared,
 			Text: "the leader runs for only 5 ms in each 100 ms; status must name it", inject: starve,
 		},
 	}

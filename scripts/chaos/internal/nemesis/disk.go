@@ -41,7 +41,7 @@ func diskKinds() []Kind {
 // fullDisk fills a node's disk completely. The node may exit (R24). Heal frees the space and starts the node again.
 func fullDisk(leader bool) injector {
 	return func(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
-		i, err := w.reserveVictim(ctx, rng, leader)
+		i, err := w.reserveMortal(ctx, rng, leader)
 		if err != nil {
 			return nil, err
 		}
@@ -82,6 +82,9 @@ const historyTimeout = 30 * time.Second
 // same before they replace a disk. Otherwise, several replaced disks in a row could delete the last copy of a block,
 // because a new node first installs a snapshot and fetches older blocks later.
 func (w *World) waitForHistory(ctx context.Context, victim int) error {
+	if w.Spared != nil {
+		return nil // it never loses its disk
+	}
 	err := w.until(ctx, historyTimeout, func() bool {
 		whole := 0
 		for i := range w.Cluster.Nodes {
@@ -99,7 +102,7 @@ func (w *World) waitForHistory(ctx context.Context, victim int) error {
 
 // reserveReplaceable reserves a follower whose disk can be deleted without the loss of a block.
 func (w *World) reserveReplaceable(ctx context.Context, rng *rand.Rand) (int, error) {
-	i, err := w.reserveVictim(ctx, rng, false)
+	i, err := w.reserveMortal(ctx, rng, false)
 	if err != nil {
 		return 0, err
 	}

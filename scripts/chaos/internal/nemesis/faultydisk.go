@@ -35,7 +35,7 @@ func faultyDiskKinds() []Kind {
 // diskFault injects a disk fault of cmd/internal/faultmachine. mustExit is set if the node has to exit because of it.
 func diskFault(leader, mustExit bool, fault string) injector {
 	return func(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
-		i, err := w.reserveVictim(ctx, rng, leader)
+		i, err := w.reserveMortal(ctx, rng, leader)
 		if err != nil {
 			return nil, err
 		}

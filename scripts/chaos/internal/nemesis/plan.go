@@ -80,7 +80,8 @@ func Run(ctx context.Context, w *World, p Plan) Outcome {
 			if done() {
 				break
 			}
-			if overtime() && r.injected[k.Name] {
+			// While a spared node leads, the remaining kinds may need a transfer first.
+			if overtime() && r.injected[k.Name] && (w.Spared == nil || k.Name != "transfer") {
 				continue
 			}
 			if !r.injectNext(ctx, k) {

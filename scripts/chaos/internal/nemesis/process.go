@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -26,7 +27,7 @@ func processKinds() []Kind {
 		},
 		{
 			Name: "kill-all", Class: Process, MinNodes: 3, Exclusive: true, Short: true,
-			Text: "all nodes get SIGKILL at the same time", inject: killAll,
+			Text: "all nodes get SIGKILL at the same time", inject: killAll, needs: noneSpared,
 		},
 		{
 			Name: "stop-leader", Class: Process, MinNodes: 3, Short: true,
@@ -82,6 +83,19 @@ func (w *World) reserveVictim(ctx context.Context, rng *rand.Rand, leader bool) 
 	return i, nil
 }
 
+// reserveMortal is reserveVictim for a fault that may end the node's process.
+func (w *World) reserveMortal(ctx context.Context, rng *rand.Rand, leader bool) (int, error) {
+	i, err := w.reserveVictim(ctx, rng, leader)
+	if err != nil || !w.spared(i) {
+		return i, err
+	}
+	defer w.release(i)
+	if leader {
+		return 0, ErrNoVictim
+	}
+	return w.reserveVictim(ctx, rng, false) // another one, because i is still reserved
+}
+
 // restartOnHeal returns a fault of nodes that are stopped. Heal starts them again.
 func (w *World) restartOnHeal(detail string, is ...int) *Active {
 	a := &Active{Detail: detail, Heal: func(context.Context) error {
@@ -96,7 +110,7 @@ func (w *World) restartOnHeal(detail string, is ...int) *Active {
 
 func kill(leader bool) injector {
 	return func(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
-		i, err := w.reserveVictim(ctx, rng, leader)
+		i, err := w.reserveMortal(ctx, rng, leader)
 		if err != nil {
 			return nil, err
 		}
@@ -119,8 +133,8 @@ func killMajority(ctx context.Context, w *World, rng *rand.Rand) (*Active, error
 	if err != nil {
 		return nil, err
 	}
-	is := append([]int{lead}, w.others(rng, lead)[:len(w.Cluster.Nodes)/2]...)
-	if !w.reserve(is...) {
+	is := append([]int{lead}, slices.DeleteFunc(w.others(rng, lead), w.spared)[:len(w.Cluster.Nodes)/2]...)
+	if w.spared(lead) || !w.reserve(is...) {
 		return nil, ErrNoVictim
 	}
 	w.killEach(is)
@@ -196,7 +210,7 @@ const terminateTimeout = 60 * time.Second
 
 func terminate(leader bool) injector {
 	return func(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
-		i, err := w.reserveVictim(ctx, rng, leader)
+		i, err := w.reserveMortal(ctx, rng, leader)
 		if err != nil {
 			return nil, err
 		}
@@ -209,7 +223,7 @@ func terminate(leader bool) injector {
 }
 
 func restartRepeatedly(_ context.Context, w *World, rng *rand.Rand) (*Active, error) {
-	all := w.nodes()
+	all := slices.DeleteFunc(w.nodes(), w.spared)
 	if !w.reserve(all...) {
 		return nil, ErrNoVictim
 	}
@@ -222,7 +236,7 @@ func restartRepeatedly(_ context.Context, w *World, rng *rand.Rand) (*Active, er
 		defer close(done)
 		rng := rand.New(rand.NewPCG(seed, 0))
 		for !pause(end, time.Duration(100+rng.IntN(500))*time.Millisecond) {
-			i := rng.IntN(len(all))
+			i := all[rng.IntN(len(all))]
 			w.Cluster.Nodes[i].Kill()
 			kills++
 			if pause(end, time.Duration(rng.IntN(200))*time.Millisecond) {
@@ -243,7 +257,7 @@ func restartRepeatedly(_ context.Context, w *World, rng *rand.Rand) (*Active, er
 }
 
 func killWorker(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
-	i, err := w.reserveVictim(ctx, rng, true)
+	i, err := w.reserveMortal(ctx, rng, true)
 	if err != nil {
 		return nil, err
 	}
@@ -259,7 +273,7 @@ func killWorker(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) 
 }
 
 func killSupervisor(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
-	i, err := w.reserveVictim(ctx, rng, true)
+	i, err := w.reserveMortal(ctx, rng, true)
 	if err != nil {
 		return nil, err
 	}

@@ -27,6 +27,8 @@ type World struct {
 	Home int
 	// Injected is set if the nodes were built with the tag `faults`, which adds clock and disk faults.
 	Injected bool
+	// Spared is a node whose process no fault ends, or nil. All other faults hit it, too.
+	Spared *launch.Node
 	// Log prints a line about the progress of the run.
 	Log func(format string, args ...any)
 
@@ -54,6 +56,11 @@ func (w *World) nodes() []int {
 	}
 	return all
 }
+
+func (w *World) spared(i int) bool { return w.Cluster.Nodes[i].Node == w.Spared }
+
+// noneSpared is the need of the faults that a run with a spared node leaves out.
+func noneSpared(_ context.Context, w *World) bool { return w.Spared == nil }
 
 // name returns the names of nodes, joined by "+".
 func (w *World) name(is ...int) string {

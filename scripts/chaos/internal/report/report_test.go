@@ -58,6 +58,11 @@ func TestSummary(t *testing.T) {
 	r := failed()
 	r.Command = "baton-chaos --seed 7"
 	r.Machine = "2 cores"
+	if r.WriteSummary(path) == nil {
+		t.Error("a record without a commit was written")
+	}
+	r.Source.Commit = "c0ffee"
+	r.Source.Core = "beef"
 	if err := r.WriteSummary(path); err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +72,7 @@ func TestSummary(t *testing.T) {
 	}
 	for _, want := range []string{
 		"`baton-chaos --seed 7`", "2 cores", "FAILED", "## 3 nodes", "kill-leader",
-		"I8: block 7",
+		"I8: block 7", "- commit: c0ffee\n- core: beef\n",
 	} {
 		if !strings.Contains(string(b), want) {
 			t.Errorf("%q is not in the summary:\n%s", want, b)

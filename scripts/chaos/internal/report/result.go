@@ -13,8 +13,10 @@ import (
 
 	"github.com/baton-ha/baton/node/sim/judge"
 	"github.com/baton-ha/baton/node/sim/load"
+	"github.com/baton-ha/baton/raftify/raftifytest/long"
 	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
 	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
+	"github.com/baton-ha/baton/scripts/chaos/internal/usage"
 )
 
 // Result is the result of a run, which tests one or more clusters.
@@ -26,6 +28,8 @@ type Result struct {
 	Seed     uint64 `json:"seed"`
 	Command  string `json:"command"` // repeats the run
 	Clusters []*Run `json:"clusters"`
+	// Source is the checkout at the start of a run that writes a record.
+	Source long.Source `json:"source,omitzero"`
 }
 
 // Run is the result of one cluster. Times are in seconds since the start of the load.
@@ -55,6 +59,9 @@ type Run struct {
 	Gaps    []Gap        `json:"gaps"`
 	Spans   [][]Span     `json:"spans"` // by node
 	Network fabric.Stats `json:"network"`
+	// Usage and Notes are set in a soak run. Notes are lines about its config and its disks.
+	Usage *usage.Series `json:"usage,omitempty"`
+	Notes []string      `json:"notes,omitempty"`
 	// Problems lists the errors of the test program itself.
 	Problems []string `json:"problems"`
 }
@@ -166,6 +173,14 @@ func (r *Result) WriteJSON(path string) error {
 		return err
 	}
 	return os.WriteFile(path, append(data, '\n'), 0o644)
+}
+
+// WritePlot writes the usage of a soak run as SVG. It writes nothing for other runs.
+func (r *Result) WritePlot(path string) error {
+	if u := r.Clusters[0].Usage; u != nil {
+		return os.WriteFile(path, u.SVG(), 0o644)
+	}
+	return nil
 }
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/baton-ha/baton/node/sim/judge"
@@ -22,6 +23,9 @@ func (r *Run) WriteText(w io.Writer) error {
 		"latency p50 %.1f ms, p99 %.1f ms, worst %.0f ms; %d leader changes, %d restarts; %d packets, %d dropped, %d "+
 			"rejected",
 		r.P50, r.P99, r.Worst, r.LeaderChanges, r.Restarts, r.Network.Carried, r.Network.Dropped, r.Network.Rejected)
+	for _, note := range r.Notes {
+		p("%s", note)
+	}
 	p("")
 	p("  %-24s %5s  %10s %10s  %s", "fault", "count", "gap median", "gap worst", "without a majority")
 	for _, k := range r.Kinds {
@@ -49,8 +53,15 @@ func (r *Run) WriteText(w io.Writer) error {
 	return err
 }
 
-// WriteSummary writes a Markdown file with the command, the machine and the summary of each cluster.
+// WriteSummary writes a Markdown file with the command, the machine and the summary of each cluster. The plot of a
+// soak run is written beside it. The result must have a Source.
 func (r *Result) WriteSummary(path string) error {
+	if r.Source.Commit == "" {
+		return errors.New("a record must name the commit that it has tested")
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
 	var b bytes.Buffer
 	word := "passed"
 	if !r.OK {
@@ -62,13 +73,17 @@ func (r *Result) WriteSummary(path string) error {
 	}
 	fmt.Fprintf(&b,
 		"# Summary of a chaos run\n\nbaton-chaos wrote this file.\n\n- command: `%s`\n- program: %s\n"+
-			"- machine: %s\n- started %s, %.0f minutes under load: %s\n", r.Command, r.Version, r.Machine, r.Began,
-		minutes, word)
-	var errs []error
+			"- commit: %s\n- core: %s\n- machine: %s\n- started %s, %.0f minutes under load: %s\n", r.Command, r.Version,
+		r.Source.Commit, r.Source.Core, r.Machine, r.Began, minutes, word)
+	plot := strings.TrimSuffix(path, ".md") + ".svg"
+	errs := []error{r.WritePlot(plot)}
 	for _, c := range r.Clusters {
 		fmt.Fprintf(&b, "\n## %d nodes\n\n```text", c.Nodes)
 		errs = append(errs, c.WriteText(&b))
 		b.WriteString("```\n")
+		if c.Usage != nil {
+			fmt.Fprintf(&b, "\n![Memory, goroutines and open files during the run](%s)\n", filepath.Base(plot))
+		}
 	}
 	return errors.Join(append(errs, os.WriteFile(path, b.Bytes(), 0o644))...)
 }

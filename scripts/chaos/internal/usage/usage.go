@@ -1,0 +1,126 @@
+// Package usage samples the memory, the goroutines and the open files of nodes, checks that they are level, and plots
+// them.
+package usage
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
+
+	"github.com/baton-ha/baton/node/sim/judge"
+)
+
+// Sample is the usage of one node at one time.
+type Sample struct {
+	Node string `json:"node"`
+	// At is in seconds since the start of the load.
+	At float64 `json:"at_s"`
+	// Started is the Unix time at which the node's process started.
+	Started  float64 `json:"started"`
+	Resident float64 `json:"resident_mib"`
+	// Heap is the memory that the last garbage collection found in use.
+	Heap       float64 `json:"heap_mib"`
+	Goroutines float64 `json:"goroutines"`
+	Files      float64 `json:"files"`
+}
+
+// Parse reads a sample from a node's answer to /metrics.
+func Parse(node string, at float64, metrics string) (Sample, error) {
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(strings.NewReader(metrics))
+	if err != nil {
+		return Sample{}, fmt.Errorf("metrics of %s: %w", node, err)
+	}
+	gauge := func(name string) float64 {
+		found := families[name].GetMetric()
+		if len(found) == 0 {
+			err = fmt.Errorf("%s has no metric %s", node, name)
+			return 0
+		}
+		return found[0].GetGauge().GetValue()
+	}
+	s := Sample{
+		Node: node, At: at, Started: gauge("baton_start_time_seconds"),
+		Resident: gauge("process_resident_memory_bytes") / (1 << 20),
+		// The runtime sets the next collection to GOGC percent above the memory in use.
+		Heap:       gauge("go_memstats_next_gc_bytes") / (1 + gauge("go_gc_gogc_percent")/100) / (1 << 20),
+		Goroutines: gauge("go_goroutines"), Files: gauge("process_open_fds"),
+	}
+	return s, err
+}
+
+// quantity is one value of a sample.
+type quantity struct {
+	name string
+	of   func(Sample) float64
+	// slack is the growth that still counts as level.
+	slack float64
+}
+
+func quantities() []quantity {
+	return []quantity{
+		// The store allocates and frees memory tables of 32 MiB.
+		{"resident MiB", func(s Sample) float64 { return s.Resident }, 32},
+		{"live heap MiB", func(s Sample) float64 { return s.Heap }, 4},
+		// The role of a node and the connections of its clients change these two.
+		{"goroutines", func(s Sample) float64 { return s.Goroutines }, 25},
+		{"open files", func(s Sample) float64 { return s.Files }, 20},
+	}
+}
+
+// Series has the samples of some nodes, in the order of their times.
+type Series struct {
+	Nodes   []string `json:"nodes"`
+	Samples []Sample `json:"samples"`
+	// From and To are the start and the end of the faults, as in Sample.At.
+	From float64 `json:"from_s"`
+	To   float64 `json:"to_s"`
+}
+
+// values returns the sorted values of a node between two times.
+func (s *Series) values(node string, of func(Sample) float64, from, to float64) (all []float64) {
+	for _, sample := range s.Samples {
+		if sample.Node == node && sample.At >= from && sample.At < to {
+			all = append(all, of(sample))
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// minSamples is the number of samples that a third of the run must have.
+const minSamples = 5
+
+// Check returns a verdict for each node: one process gave all its samples, and no quantity grew from the second third
+// of the faults to the last. Caches fill in the first third. Check compares lower quartiles, because a fault raises a
+// value for a while, but a leak raises its floor.
+func (s *Series) Check() (all []*judge.Verdict) {
+	third := (s.To - s.From) / 3
+	for _, node := range s.Nodes {
+		v := judge.NewVerdict(node+" was never restarted, and is level from the second third to the last", "")
+		starts := slices.Compact(s.values(node, func(s Sample) float64 { return s.Started }, 0, s.To))
+		if len(starts) > 1 {
+			v.Fail("the samples are of %d processes", len(starts))
+		}
+		var details []string
+		for _, q := range quantities() {
+			second := s.values(node, q.of, s.From+third, s.To-third)
+			last := s.values(node, q.of, s.To-third, s.To)
+			if min(len(second), len(last)) < minSamples {
+				v.Fail("too few samples: %d and %d", len(second), len(last))
+				break
+			}
+			before := second[len(second)/4]
+			after := last[len(last)/4]
+			details = append(details, fmt.Sprintf("%s %.4g to %.4g (limit +%g)", q.name, before, after, q.slack))
+			if after > before+q.slack {
+				v.Fail("%s grew by %.4g", q.name, after-before)
+			}
+		}
+		all = append(all, v.Describe("%s", strings.Join(details, ", ")))
+	}
+	return all
+}

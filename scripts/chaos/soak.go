@@ -1,0 +1,300 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/sim/judge"
+	"github.com/baton-ha/baton/node/sim/load"
+	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
+	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
+	"github.com/baton-ha/baton/scripts/chaos/internal/usage"
+)
+
+const (
+	// warmUpPayments fill the caches that have no config key: 64 MiB of SQLite's pages, 32,768 verified signatures, and
+	// a part of the store's memory tables. Otherwise they would grow like a leak for most of an hour.
+	warmUpPayments = 60_000
+	warmUpList     = 500
+	warmUpAccounts = 2
+	keptBlocks     = 2000
+	sampleEvery    = 5 * time.Second
+)
+
+// soak is what --soak adds to a cluster. Its nodes are never restarted.
+type soak struct {
+	cl                          *cluster.Cluster
+	processor, replica, indexer *launch.Node
+	// archive is a second replica, and the only node that does not prune. The checks read the chain from it.
+	archive   *launch.Node
+	usage     usage.Series
+	warmUpOps []load.Op
+	notes     []string // for the report
+}
+
+// newSoak configures a cluster that has two replicas and an indexer. No node may run yet.
+func newSoak(cl *cluster.Cluster) (*soak, error) {
+	s := &soak{cl: cl, processor: cl.Nodes[0].Node, replica: cl.Roles[0], archive: cl.Roles[1], indexer: cl.Roles[2]}
+	for _, n := range s.sampled() {
+		s.usage.Nodes = append(s.usage.Nodes, n.ID)
+	}
+	err := s.archive.Configure("sync", "mode", "block")
+	var keys []string
+	for _, c := range []struct {
+		section, key string
+		value        int
+	}{
+		{"retention", "blocks", keptBlocks},
+		{"state", "checkpoint_blocks", 100},
+		{"limits", "store_cache_bytes", 1 << 20},
+		{"limits", "state_cache_bytes", 1 << 20},
+	} {
+		keys = append(keys, fmt.Sprintf("%s.%s %d", c.section, c.key, c.value))
+		for _, n := range s.pruning() {
+			err = errors.Join(err, n.Configure(c.section, c.key, c.value))
+		}
+	}
+	s.notes = []string{
+		fmt.Sprintf("config of all nodes but %s, which keeps all blocks: %s", s.archive.ID, strings.Join(keys, ", ")),
+		fmt.Sprintf("warm-up: %d further payments before the first fault, to fill the caches", warmUpPayments),
+	}
+	return s, err
+}
+
+func (s *soak) sampled() []*launch.Node { return []*launch.Node{s.processor, s.replica, s.indexer} }
+
+func (s *soak) pruning() []*launch.Node {
+	return append(slices.Clone(s.cl.Cluster.Nodes), s.replica, s.indexer)
+}
+
+// sample collects the usage until ctx ends. It also writes each sample to a file at once, which outlives a crash.
+func (s *soak) sample(ctx context.Context, start time.Time, file string) (err error) {
+	f, err := os.Create(file)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	for {
+		for _, n := range s.sampled() {
+			asking, cancel := context.WithTimeout(ctx, sampleEvery)
+			metrics, err := n.Get(asking, "/metrics")
+			cancel()
+			if err != nil {
+				continue // the node is paused or cut off
+			}
+			sample, err := usage.Parse(n.ID, time.Since(start).Seconds(), string(metrics))
+			if err != nil {
+				return err
+			}
+			s.usage.Samples = append(s.usage.Samples, sample)
+			if err := json.NewEncoder(f).Encode(sample); err != nil {
+				return err
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(sampleEvery):
+		}
+	}
+}
+
+// warmUp sends payments between the two accounts that the load leaves idle. Lists take little CPU time.
+func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
+	c, err := client.New(s.cl.URLs(), client.Options{HTTP: s.cl.HTTP, Hedge: 10 * time.Second})
+	if err != nil {
+		return err
+	}
+	const payer = groups * members
+	message := fmt.Appendf(nil, `{"type":"transfer","to":%q,"asset":"native","amount":"1"}`, l.Accounts[payer+1].Pub)
+	for first := 0; first < warmUpPayments; first += warmUpList {
+		txs := make([]*block.Tx, warmUpList)
+		for i := range txs {
+			if txs[i], err = client.Build(client.Chain{ID: s.cl.Genesis.ChainID}, l.Accounts[payer].Key,
+				uint64(first+i), 0, message); err != nil {
+				return err
+			}
+		}
+		call := time.Since(l.StartedAt)
+		// After a change of the leader a payment may be rejected, because an earlier nonce is missing.
+		if err := launch.Await(ctx, 3*recoveryLimit, "the warm-up", func() (bool, error) {
+			sending, cancel := context.WithTimeout(ctx, recoveryLimit)
+			defer cancel()
+			for _, o := range c.SubmitAll(sending, txs, api.WaitFinal) {
+				if o.Err != nil {
+					return false, o.Err
+				}
+				s.warmUpOps = append(s.warmUpOps, load.Op{
+					Kind: load.Transfer, Hash: txs[0].Hash(), Outcome: load.Done, Receipt: o.Receipt,
+					Call: call, Return: time.Since(l.StartedAt),
+				})
+				txs = txs[1:]
+			}
+			return true, nil
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// soakFaults carries out a plan after a warm-up, with samples.
+func (t *testbed) soakFaults(ctx context.Context, plan nemesis.Plan) (out nemesis.Outcome) {
+	sampling, stop := context.WithCancel(ctx)
+	sampled := make(chan error, 1)
+	go func() { sampled <- t.soak.sample(sampling, t.load.StartedAt, filepath.Join(t.s.out, "usage.jsonl")) }()
+	fmt.Printf("warming up with %d payments\n", warmUpPayments)
+	err := t.soak.warmUp(ctx, t.load)
+	t.soak.usage.From = time.Since(t.load.StartedAt).Seconds()
+	if err == nil {
+		out = nemesis.Run(ctx, t.world, plan)
+	}
+	t.soak.usage.To = time.Since(t.load.StartedAt).Seconds()
+	stop()
+	if err = errors.Join(err, <-sampled); err != nil {
+		out.Errors = append(out.Errors, err.Error())
+	}
+	return out
+}
+
+func (s *soak) client(n *launch.Node) (*client.Client, error) {
+	return client.New([]string{n.URL}, client.Options{HTTP: s.cl.HTTP, Signers: s.cl.Genesis.Signers()})
+}
+
+// sources waits until the replicas and the indexer have a height, and returns them with the archive first.
+func (s *soak) sources(ctx context.Context, height client.Height) (all []judge.Source, err error) {
+	for _, n := range []*launch.Node{s.archive, s.replica, s.indexer} {
+		if err := launch.Await(ctx, recoveryLimit, "the last block on "+n.ID, func() (bool, error) {
+			var status api.Status
+			err := n.GetJSON(ctx, recoveryLimit, "/v1/status", &status)
+			return status.Height >= height, err
+		}); err != nil {
+			return nil, err
+		}
+		c, err := s.client(n)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, judge.Source{ID: n.ID, Client: c})
+	}
+	return all, nil
+}
+
+// checkPruned checks the nodes that prune against the chain of the archive.
+func (s *soak) checkPruned(ctx context.Context, c *judge.Chain) *judge.Verdict {
+	v := judge.NewVerdict("the other nodes have pruned old blocks, and have the newest ones of that chain", "I8 I10")
+	var ranges []string
+	for _, n := range s.pruning() {
+		base, err := s.compareBlocks(ctx, n, c)
+		if err != nil {
+			v.Fail("%s: %v", n.ID, err)
+		} else if base <= 1 || base+2*keptBlocks < c.Height {
+			v.Fail("%s has not pruned block %d of %d", n.ID, base, c.Height)
+		}
+		ranges = append(ranges, fmt.Sprintf("%s from %d", n.ID, base))
+	}
+	return v.Describe("%s", strings.Join(ranges, ", "))
+}
+
+// compareBlocks verifies the blocks that a node must keep, from the tip of the chain down. It returns the node's base.
+func (s *soak) compareBlocks(ctx context.Context, n *launch.Node, c *judge.Chain) (client.Height, error) {
+	genesis, err := judge.GenesisBlock(s.cl.Genesis)
+	if err != nil {
+		return 0, err
+	}
+	var status api.Status
+	if err := n.GetJSON(ctx, recoveryLimit, "/v1/status", &status); err != nil {
+		return 0, err
+	}
+	node, err := s.client(n)
+	if err != nil {
+		return 0, err
+	}
+	var blocks []*client.Block
+	for h := max(status.Base, c.Height-min(c.Height, keptBlocks)+1); h <= c.Height; {
+		more, err := node.Blocks(ctx, h, 500)
+		if err != nil || len(more) == 0 {
+			return 0, errors.Join(fmt.Errorf("no block %d", h), err)
+		}
+		blocks = append(blocks, more...)
+		h += client.Height(len(more))
+	}
+	want := c.Nodes[0].TipHash
+	for _, b := range slices.Backward(blocks) {
+		if err := b.Verify(genesis.Hash(), c.Signers); err != nil {
+			return 0, err
+		}
+		if b.Hash != want {
+			return 0, fmt.Errorf("block %d is %s, and %s in the chain", b.Height, b.Hash, want)
+		}
+		want = b.ParentHash
+	}
+	return status.Base, nil
+}
+
+// checkIndex compares all rows of the index with the blocks and events of the archive.
+func (s *soak) checkIndex(ctx context.Context, c *judge.Chain) *judge.Verdict {
+	v := judge.NewVerdict("each row of the index agrees with the chain, and none is missing", "")
+	database := "sqlite:" + filepath.Join(s.indexer.Data, "index.sqlite")
+	archive, err := s.client(s.archive)
+	if err == nil {
+		err = launch.Await(ctx, recoveryLimit, "all blocks in the index", func() (bool, error) {
+			rows, err := indextest.Rows(ctx, database, "SELECT min(height), max(height) FROM blocks")
+			return slices.Equal(rows, []string{fmt.Sprint("0 ", c.Height)}), err
+		})
+	}
+	if err == nil {
+		err = indextest.Audit(ctx, database, archive)
+	}
+	if err != nil {
+		v.Fail("%v", err)
+	}
+	return v.Describe("%d blocks with %d transactions in SQLite", c.Height, c.Txs)
+}
+
+// measureDisks adds the growth of the disks to the notes. The nodes must have stopped.
+func (s *soak) measureDisks(c *judge.Chain) error {
+	s.notes = append(s.notes, fmt.Sprintf("disk, in bytes for each of %d transactions in %d blocks:", c.Txs, c.Height))
+	for _, n := range append(s.sampled(), s.archive) {
+		// Open moves the contents of the store's logs into tables. The logs themselves have a bounded size.
+		store, err := blockstore.Open(blockstore.Options{Dir: n.Data})
+		if err == nil {
+			err = store.Close()
+		}
+		if err != nil {
+			return fmt.Errorf("measure the disk of %s: %w", n.ID, err)
+		}
+		var tables, index, others int
+		if err := filepath.Walk(n.Data, func(path string, info fs.FileInfo, err error) error {
+			switch {
+			case err != nil:
+			case filepath.Ext(path) == ".sst":
+				tables += int(info.Size())
+			case filepath.Ext(path) == ".sqlite":
+				index += int(info.Size())
+			default:
+				others += int(info.Size())
+			}
+			return err
+		}); err != nil {
+			return fmt.Errorf("measure the disk of %s: %w", n.ID, err)
+		}
+		s.notes = append(s.notes, fmt.Sprintf("  %-9s store %4d, index %4d; logs and other files take %d MiB in all",
+			n.ID, tables/c.Txs, index/c.Txs, others>>20))
+	}
+	return nil
+}
