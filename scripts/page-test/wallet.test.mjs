@@ -16,7 +16,7 @@ test('a wallet deposits, pays and withdraws, and the status page shows it', { ti
   t.after(() => market.kill('SIGINT') && ended);
   let printed = '';
   market.stdout.on('data', (text) => (printed += text));
-  await until('a node leads', () => /kill -9/.test(printed));
+  await until('the market is open', () => printed.includes('Ctrl-C'));
   const [, rpc, keyFile] = /is at (\S+), and the key in (\S+)/.exec(printed);
   const wallet = newWallet(rpc, JSON.parse(await readFile(keyFile, 'utf8')).private_key);
 

@@ -1,16 +1,14 @@
 // Command market starts three nodes of the shop, and serves a web page on which people trade. The page is market.ts.
-// It talks to the nodes itself: this program only tells it where they are, and gives newcomers something to trade.
+// It talks to the nodes itself. This program gives it their addresses, plays a bank that has something to trade, and
+// kills the leader on request.
 package main
 
 import (
 	"context"
 	"crypto/ed25519"
-	"embed"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
@@ -24,18 +22,10 @@ import (
 	"github.com/baton-ha/baton/cmd/example/shop"
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api/schema"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
-	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/node/settings"
 )
-
-// static/market.js is market.ts with the client, built by `make market-page`.
-//
-//go:embed static
-var static embed.FS
 
 func main() {
 	if len(os.Args) > 1 { // the nodes are processes of this program
@@ -67,25 +57,26 @@ func run(ctx context.Context) error {
 	if err := startNodes(ctx, cluster, dir, origin, bank); err != nil {
 		return err
 	}
-	handler, err := newHandler(cluster, bankKey)
+	nodes, err := client.New(cluster.URLs(), client.Options{})
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Handler: handler, ReadHeaderTimeout: time.Minute}
-	go server.Serve(listener) //nolint:errcheck // it ends with the program
-	fmt.Printf("Open both, side by side:\n  %[1]s/?as=ann\n  %[1]s/?as=bob\nCtrl-C ends the market.\n", origin)
-
-	watcher := cluster.Watch(50*time.Millisecond, time.Second)
-	defer watcher.Close()
-	for known := uint64(0); ; {
-		if leader, term := watcher.LeaderAfter(known); leader != nil {
-			known = term
-			fmt.Printf("%s leads. In another terminal: kill -9 %d\n", leader.ID, watcher.Status(leader.Index).PID)
-		}
-		if err := errors.Join(launch.Sleep(ctx, 50*time.Millisecond), cluster.Err()); err != nil {
-			return err
-		}
+	s := &server{
+		cluster: cluster, watcher: cluster.Watch(100*time.Millisecond, time.Second),
+		bank: nodes.NewSender(bankKey), bankKey: bank, killed: make(chan *launch.Node, 1),
 	}
+	defer s.watcher.Close()
+	if err := cluster.Guard(ctx, s.open); err != nil {
+		return err
+	}
+	handler, err := s.handler(ctx, listener.Addr().String())
+	if err != nil {
+		return err
+	}
+	web := &http.Server{Handler: handler, ReadHeaderTimeout: time.Minute}
+	go web.Serve(listener) //nolint:errcheck // it ends with the program
+	fmt.Printf("Open both, side by side:\n  %[1]s/?as=ann\n  %[1]s/?as=bob\nCtrl-C ends the market.\n", origin)
+	return cluster.Guard(ctx, s.restartKilled)
 }
 
 // roles is the number of nodes for the bridge: a listener, an approver and a submitter.
@@ -134,41 +125,4 @@ func addBridge(ctx context.Context, cluster *launch.Cluster, self, dir string) e
 	key := filepath.Join(dir, "wallet.json")
 	fmt.Printf("For an Ethereum wallet: chain %d is at %s, and the key in %s has Ether.\n", devchain.ChainID, rpc, key)
 	return config.WriteSecretFile(key, config.EncodeWalletKey(devchain.Key(1)))
-}
-
-// newHandler serves the page, the description of the chain, and the gifts for new accounts.
-func newHandler(cluster *launch.Cluster, bankKey ed25519.PrivateKey) (http.Handler, error) {
-	executor, err := chain.New(cluster.Genesis, shop.New())
-	if err != nil {
-		return nil, err
-	}
-	zero, _, err := executor.Genesis(nil)
-	if err != nil {
-		return nil, err
-	}
-	nodes, err := client.New(cluster.URLs(), client.Options{})
-	if err != nil {
-		return nil, err
-	}
-	bank := nodes.NewSender(bankKey)
-	files, err := fs.Sub(static, "static")
-	if err != nil {
-		return nil, err
-	}
-	mux := http.NewServeMux()
-	mux.Handle("GET /", http.FileServerFS(files))
-	mux.HandleFunc("GET /chain.json", func(w http.ResponseWriter, _ *http.Request) {
-		trust := schema.NewTrust(cluster.Genesis, zero.Hash())
-		_ = json.NewEncoder(w).Encode(map[string]any{
-			"nodes": cluster.URLs(), "trust": trust, "bridge": ledger.Bridges(cluster.Genesis)[0],
-		})
-	})
-	mux.HandleFunc("POST /welcome/{account}", func(w http.ResponseWriter, r *http.Request) {
-		to, _ := hex.DecodeString(r.PathValue("account")) // Transfer refuses what is no key
-		gifts := []client.Transfer{{To: to, Amount: "1000"}, {To: to, Asset: "gold", Amount: "50"}}
-		if _, err := bank.Transfer(r.Context(), gifts...); err != nil {
-			http.Error(w, err.Error(), http.StatusBadRequest)
-		}
-	})
-	return mux, nil
 }

@@ -1,21 +1,23 @@
 // The page of the market. No server acts for it: it signs in the browser, talks to all three nodes itself, and
 // verifies what they say. `shop client typescript --out generated` has written the types.
 import { connect, storedKey, type Int, type Listing } from './generated/index.js';
+import { showNodes } from './nodes.js';
 import { offerWallet } from './wallet.js';
 
 const asset = 'gold';
 const name = new URLSearchParams(location.search).get('as') ?? 'ann';
 
-const { nodes, trust, bridge } = await (await fetch('chain.json')).json();
+const { nodes, trust, bridge, bank } = await (await fetch('chain.json')).json();
 // Without a timeout a purchase stays open until its outcome is known. After an error the user would buy again.
 const shop = connect({ nodes, trust, timeoutMs: Infinity, onLie: (lie) => log(`Refused an answer of ${lie.message}`) });
 const me = shop.sender(await storedKey(name));
+showNodes(shop, nodes);
 offerWallet(shop, bridge);
 
 // What the page shows
 
 const byId = (id: string) => document.getElementById(id)!;
-const who = (account: string) => (account === me.account ? 'you' : account.slice(0, 8));
+const who = (account: string) => (account === me.account ? 'you' : account === bank ? 'the bank' : account.slice(0, 8));
 
 function element(tag: string, ...children: (Node | string | Int)[]): HTMLElement {
   const node = document.createElement(tag);
@@ -28,9 +30,9 @@ function log(text: string) {
 }
 
 function row({ id, seller, count, price }: Listing): HTMLElement {
-  const mine = seller === me.account;
-  const button = element('button', mine ? 'Take back' : 'Buy 1');
-  button.onclick = () => send(mine ? me.tx.cancel({ id }) : me.tx.buy({ asset, count: 1, limit: price }));
+  const button = element('button', 'Take back');
+  button.hidden = seller !== me.account;
+  button.onclick = () => send(me.tx.cancel({ id }));
   const cells = [who(seller), count, price, button].map((cell) => element('td', cell));
   return Object.assign(element('tr', ...cells), { id: `offer-${id}` });
 }
@@ -45,6 +47,11 @@ function showOffers(offers: Listing[]) {
     if (shown?.id === fresh.id) shown.children[1].replaceWith(fresh.children[1]); // the count
     else table.insertBefore(fresh, shown);
   });
+  const buy = byId('buy') as HTMLButtonElement;
+  const [cheapest] = offers;
+  buy.disabled = !cheapest;
+  buy.textContent = cheapest ? `Buy 1 gold at ${cheapest.price}` : 'Sold out';
+  buy.onclick = () => send(me.tx.buy({ asset, count: 1, limit: cheapest.price }));
 }
 
 /** Shows the newest state, and returns a height up to which it has everything. */
