@@ -183,6 +183,9 @@ contract: ## compile the bridge's contract (needs npm; SOLCFLAGS=--check only co
 market-page: market-build ## build the market's page after a change of market.ts or of the client (needs npm)
 	scripts/page-test/run.sh market-page
 
+picture: build ## node/docs/failover.png: the status page after its leader was killed (needs npm and Chromium)
+	scripts/page-test/run.sh picture
+
 fixture: ## record a data directory after a change of the format on disk; tests open it from then on
 	$(GO) test -count=1 -run '^TestOldDirs$$' -v ./node/apptest -fixture
 

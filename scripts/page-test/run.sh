@@ -2,6 +2,7 @@
 # run.sh                tests the status page of real nodes in Chromium, and needs bin/baton
 # run.sh clients        tests the clients in TypeScript and Python, and the market's page, and needs bin/market
 # run.sh market-page    builds the market's page, and needs bin/market
+# run.sh picture        writes node/docs/failover.png, and needs bin/baton
 #
 # The script installs the packages in package-lock.json and, as root on Debian, missing programs: Chromium, Node, npm
 # and Python's cryptography. If it cannot install them, the test counts as skipped, or as failed with CI=true.
@@ -55,6 +56,7 @@ install_packages() {
 
 install_packages .
 (($#)) || exec node test.mjs
+[[ $1 != picture ]] || exec node picture.mjs
 
 client=../../node/client/typescript
 node -e 'const [a, b] = process.versions.node.split("."); process.exit(a * 100 + +b < 2019 ? 1 : 0)' ||
