@@ -73,8 +73,8 @@ func (r *Result) WriteSummary(path string) error {
 	}
 	fmt.Fprintf(&b,
 		"# Summary of a chaos run\n\nbaton-chaos wrote this file.\n\n- command: `%s`\n- program: %s\n"+
-			"- commit: %s\n- core: %s\n- machine: %s\n- started %s, %.0f minutes under load: %s\n", r.Command, r.Version,
-		r.Source.Commit, r.Source.Core, r.Machine, r.Began, minutes, word)
+			"- commit: %s\n- core: %s\n- machine: %s\n- started %s, %.0f minutes under load: %s\n",
+		r.Command, r.Version, r.Source.Commit, r.Source.Core, r.Machine, r.Began, minutes, word)
 	plot := strings.TrimSuffix(path, ".md") + ".svg"
 	errs := []error{r.WritePlot(plot)}
 	for _, c := range r.Clusters {
