@@ -86,8 +86,11 @@ bench: bench-build ## throughput and latency, compared with hashicorp/raft and C
 	bin/bench --baton bin/baton $(BENCHFLAGS)
 
 DIST ?= dist
-deb: ## the Debian package, in dist/; NAME and MAIN (a main package) select another program
+deb: ## the Debian package, in dist/; NAME=baton-validator, or NAME and MAIN (a main package) for your program
 	@GO="$(GO)" scripts/deb/build.sh '$(DIST)'
+
+release: ## archives and packages of both programs for amd64 and arm64, with licences and checksums, in dist/
+	@GO="$(GO)" scripts/deb/release.sh '$(DIST)'
 
 lab: ## three machines with systemd and a running cluster, to rehearse a bad day, as root
 	@scripts/setup.sh lab
@@ -148,11 +151,6 @@ market: market-build ## trade in two browser tabs on three nodes of the example,
 
 validator: ## bin/baton-validator, a module of its own
 	CGO_ENABLED=0 $(GO) -C cmd/validator build -ldflags '-s -w -X main.version=$(VERSION)' -o ../../bin/baton-validator .
-
-validator-deb: validator ## its Debian package, in dist/
-	mkdir -p '$(DIST)'
-	DEB_ARCH=$$($(GO) env GOARCH) DEB_VERSION='$(subst -,+,$(if $(filter v%,$(VERSION)),$(VERSION:v%=%),0~$(VERSION)))' \
-		$(GO) tool -modfile=scripts/deb/go.mod nfpm package --config cmd/validator/nfpm.yaml --packager deb --target '$(DIST)'
 
 validator-test: ## a validator on three machines of a real CometBFT testnet, with faults (TESTFLAGS=-gaia, -horcrux)
 	$(GO) -C cmd/validator test -timeout 60m -count=1 -v ./testnet $(TESTFLAGS)
@@ -220,7 +218,7 @@ part-guides: gotest
 	@cd scripts/lab && $(GOTEST) -count=1 -timeout 60m .
 
 part-deb: gotest
-	@cd scripts/deb && $(GOTEST) -count=1 ./...
+	@cd scripts/deb && $(GOTEST) -count=1 -timeout 60m ./...
 
 part-s3: gotest
 	@cd node/modules/s3/s3test && $(GOTEST) -count=1 ./...

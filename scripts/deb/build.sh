@@ -1,93 +1,128 @@
 #!/usr/bin/env bash
-# Builds the Debian package of a program in the directory $1 and prints its path. NAME is the name of the program, and
-# MAIN the directory of its main package, which calls cli.Main with the same name. The default is baton. MAINTAINER,
-# HOMEPAGE and LICENSE are fields of the package; the default of MAINTAINER is the user of git. README.md, LICENSE
-# and CHANGELOG.md come from the program's module. The build is reproducible. SOURCE_DATE_EPOCH is the only time in
-# the package; its default is the time of the last commit.
+# Builds the Debian package of a program for GOARCH in the directory $1, and prints the path of each file that it writes.
+#
+#	NAME               baton (the default), baton-validator, or the name that the program in MAIN passes to cli.Main
+#	MAIN               the directory of that main package; README.md, LICENSE and CHANGELOG.md come from its module
+#	MAINTAINER         a field of that program's package, like HOMEPAGE and LICENSE; the default is the user of git
+#	ARCHIVE=1          also writes the same files as an archive, and the list of dependencies and licences
+#	VERSION            the default is from `git describe`
+#	SOURCE_DATE_EPOCH  the only time in the package; the default is the time of the last commit
 set -euo pipefail
 out=$(mkdir -p "$1" && cd "$1" && pwd)
 repo=$(cd "$(dirname "$0")/../.." && pwd)
-DEB_NAME=${NAME:-baton}
-main=$(cd "${MAIN:-$repo/cmd/baton}" && pwd)
-cd "$repo"
-if [ "$DEB_NAME" = baton ]; then
-	MAINTAINER="The baton authors <baton-ha@users.noreply.github.com>" HOMEPAGE=https://github.com/baton-ha/baton LICENSE=Apache-2.0
+name=${NAME:-baton}
+if [ "$name" = baton-validator ]; then
+	kind=validator main=$repo/cmd/validator symbol=main.version
+else
+	kind=node symbol=github.com/baton-ha/baton/cmd/cli/command.version
+	main=$(cd "${MAIN:-$repo/cmd/baton}" && pwd)
 fi
-DEB_MAINTAINER=${MAINTAINER:-$(git -C "$main" config user.name) <$(git -C "$main" config user.email)>}
+cd "$repo"
+if [[ $name == baton || $name == baton-validator ]]; then
+	MAINTAINER="The baton authors <baton-ha@users.noreply.github.com>"
+	HOMEPAGE=https://github.com/baton-ha/baton LICENSE=Apache-2.0
+fi
+maintainer=${MAINTAINER:-$(git -C "$main" config user.name) <$(git -C "$main" config user.email)>}
 go=${GO:-go}
-module=$("$go" -C "$main" list -f '{{.Module.Dir}}' .)
+arch=$("$go" env GOARCH)
+unset GOOS GOARCH GOFLAGS # the tools run on this machine
 export LC_ALL=C TZ=UTC
-export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$main" log -1 --format=%ct)}
-version=${VERSION:-$(git -C "$main" describe --tags --always --dirty)}
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$main" log -1 --no-show-signature --format=%ct)}
+export SOURCE_DATE_EPOCH
+version=${VERSION:-$(git -C "$main" describe --tags --always --dirty --abbrev=12)}
 case $version in
-v[0-9]* | [0-9]*.*) DEB_VERSION=${version#v} ;;
-*) DEB_VERSION=0~$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d).$version ;;
+v[0-9]* | [0-9]*.*) deb_version=${version#v} ;;
+*) deb_version=0~$(date -d "@$SOURCE_DATE_EPOCH" +%Y%m%d).$version ;;
 esac
-DEB_VERSION=${DEB_VERSION//-/+}
-DEB_ARCH=$("$go" env GOARCH)
-DEB_MTIME=$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y-%m-%dT%H:%M:%SZ)
-DEB_STAGE=$(mktemp -d)
-trap 'rm -rf "$DEB_STAGE"' EXIT
-usr=$DEB_STAGE/usr
+deb_version=${deb_version//-/+}
+stage=$(mktemp -d)
+trap 'rm -rf "$stage"' EXIT
+usr=$stage/usr
+doc=share/doc/$name
 umask 022
 
+# go_for ARCH ARGS... runs go in the main package. The flags are those of the Makefile, so the tests have run this code.
+go_for() {
+	CGO_ENABLED=0 GOOS=linux GOARCH=$1 GOAMD64=v1 GOARM64=v8.0 \
+		GOFLAGS='-trimpath -buildvcs=false -tags=pebblegozstd -gcflags=all=-dwarf=false' "$go" -C "$main" "${@:2}"
+}
+build() { # build ARCH FILE
+	go_for "$1" build -ldflags "-s -w -X $symbol=$version" -o "$2" .
+}
 put() { # put MODE FROM TO
 	install -D -m "$1" "$2" "$usr/$3"
 }
-env=$(tr a-z- A-Z_ <<<"$DEB_NAME")
 put_renamed() { # like put, for a text about baton
-	sed "s/\bbaton\b/$DEB_NAME/g; s/\bBATON_/${env}_/g; s/\b$DEB_NAME-\(chaos\|validator\)\b/baton-\1/g" "$2" >"$DEB_STAGE/text"
-	put "$1" "$DEB_STAGE/text" "$3"
+	sed -e "s/\bbaton\b/$name/g; s/\bBATON_/$(tr a-z- A-Z_ <<<"$name")_/g" \
+		-e "s/\b$name-\(chaos\|validator\)\b/baton-\1/g" "$2" >"$stage/text"
+	put "$1" "$stage/text" "$3"
 }
-mkdir -p "$usr/bin"
-build() { # build FILE
-	"$go" -C "$main" build -trimpath -buildvcs=false -ldflags "-s -w -X github.com/baton-ha/baton/cmd/cli/command.version=$version" -o "$1" .
+
+stage_validator() {
+	put 644 "$main/$name.service" "lib/systemd/system/$name.service"
+	install -D -m 644 -t "$usr/share/$name/monitoring" scripts/monitoring/validator-*
+	install -D -m 644 -t "$usr/$doc" "$main"/*.md
+	put 644 LICENSE "$doc/copyright"
+	put 644 CHANGELOG.md "$doc/changelog"
 }
-CGO_ENABLED=0 GOFLAGS= build "$usr/bin/$DEB_NAME"
-put_renamed 644 scripts/systemd/baton.service "lib/systemd/system/$DEB_NAME.service"
-put_renamed 644 scripts/systemd/baton@.service "lib/systemd/system/$DEB_NAME@.service"
-for unit in service timer; do
-	put_renamed 644 scripts/systemd/baton-backup.$unit "lib/systemd/system/$DEB_NAME-backup.$unit"
-done
-put_renamed 644 scripts/systemd/baton.sysusers "lib/sysusers.d/$DEB_NAME.conf"
-put_renamed 644 scripts/systemd/baton.tmpfiles "lib/tmpfiles.d/$DEB_NAME.conf"
-for script in postinst prerm postrm; do
-	put_renamed 755 scripts/deb/$script "../$script"
-done
 
-# The names of the metrics stay: they are the same in every program.
-for file in alerts.yml bridge-alerts.yml grafana.json; do
-	put_renamed 644 "scripts/monitoring/$file" "share/$DEB_NAME/monitoring/$file"
-done
+stage_node() {
+	for unit in .service @.service -backup.service -backup.timer; do
+		put_renamed 644 scripts/systemd/baton$unit "lib/systemd/system/$name$unit"
+	done
+	put_renamed 644 scripts/systemd/baton.sysusers "lib/sysusers.d/$name.conf"
+	put_renamed 644 scripts/systemd/baton.tmpfiles "lib/tmpfiles.d/$name.conf"
+	for script in postinst prerm postrm; do
+		put_renamed 755 scripts/deb/$script "../$script"
+	done
+	# The names of the metrics stay: they are the same in every program.
+	for file in alerts.yml bridge-alerts.yml grafana.json; do
+		put_renamed 644 "scripts/monitoring/$file" "share/$name/monitoring/$file"
+	done
+	for file in node/docs/*.md; do # the program's README.md replaces their index
+		put_renamed 644 "$file" "$doc/${file##*/}"
+	done
+	module=$(go_for "$arch" list -f '{{.Module.Dir}}' .)
+	for file in README.md:README.md LICENSE:copyright CHANGELOG.md:changelog; do
+		[ ! -e "$module/${file%:*}" ] || put 644 "$module/${file%:*}" "$doc/${file#*:}"
+	done
 
-doc=$usr/share/doc/$DEB_NAME
-for file in node/docs/*.md; do # the program's README.md replaces their index
-	put_renamed 644 "$file" "share/doc/$DEB_NAME/${file##*/}"
-done
-for file in README.md:README.md LICENSE:copyright CHANGELOG.md:changelog; do
-	[ ! -e "$module/${file%:*}" ] || put 644 "$module/${file%:*}" "share/doc/$DEB_NAME/${file#*:}"
-done
-if [ "$DEB_ARCH" = "$("$go" env GOHOSTARCH)" ]; then
-	program=$usr/bin/$DEB_NAME
-else
-	program=$DEB_STAGE/program
-	GOOS= GOARCH= GOFLAGS= build "$program"
+	program=$usr/bin/$name
+	host=$("$go" env GOHOSTARCH)
+	if [ "$arch" != "$host" ]; then
+		program=$stage/program
+		build "$host" "$program"
+	fi
+	mkdir -p "$usr/share/man/man1" "$usr/$doc/examples"
+	"$program" docs man --out "$usr/share/man/man1"
+	gzip -9n "$usr"/share/man/man1/*.1
+	"$program" docs config >"$usr/$doc/examples/config.json"
+	for shell in bash zsh fish; do
+		"$program" completion $shell >"$stage/$shell"
+	done
+	put 644 "$stage/bash" "share/bash-completion/completions/$name"
+	put 644 "$stage/zsh" "share/zsh/vendor-completions/_$name"
+	put 644 "$stage/fish" "share/fish/vendor_completions.d/$name.fish"
+}
+
+build "$arch" "$usr/bin/$name"
+stage_$kind
+go_for "$arch" list -deps -json=Dir,Root,Module . | "$go" -C scripts/deb tool licenses >"$usr/$doc/licenses.txt"
+[ ! -e "$usr/$doc/changelog" ] || gzip -9n "$usr/$doc/changelog"
+find "$stage" -exec touch -h -d "@$SOURCE_DATE_EPOCH" {} +
+
+sed -e "s|\${DEB_NAME}|$name|; s|\${DEB_ARCH}|$arch|; s|\${DEB_VERSION}|$deb_version|; s|\${DEB_STAGE}|$stage|" \
+	-e "s|\${DEB_MTIME}|$(date -d "@$SOURCE_DATE_EPOCH" +%Y-%m-%dT%H:%M:%SZ)|; s|\${DEB_MAINTAINER}|$maintainer|" \
+	-e "s|\${DEB_HOMEPAGE}|${HOMEPAGE:-}|; s|\${DEB_LICENSE}|${LICENSE:-}|" \
+	scripts/deb/nfpm.yaml scripts/deb/$kind.yaml >"$stage/nfpm.yaml"
+deb=$out/${name}_${deb_version}_$arch.deb
+"$go" -C scripts/deb tool nfpm package --config "$stage/nfpm.yaml" --packager deb --target "$deb" >&2
+echo "$deb"
+
+if [ -n "${ARCHIVE:-}" ]; then
+	base=${name}_${deb_version}_linux_$arch
+	tar -C "$stage" --format=gnu --sort=name --owner=0 --group=0 --numeric-owner --transform "s|^usr|$base|" -cf - usr |
+		gzip -n >"$out/$base.tar.gz"
+	cp "$usr/$doc/licenses.txt" "$out/$base.licenses.txt"
+	printf '%s\n' "$out/$base".{tar.gz,licenses.txt}
 fi
-mkdir -p "$usr/share/man/man1" "$doc/examples"
-"$program" docs man --out "$usr/share/man/man1"
-"$program" docs config >"$doc/examples/config.json"
-for shell in bash zsh fish; do
-	"$program" completion $shell >"$DEB_STAGE/$shell"
-done
-put 644 "$DEB_STAGE/bash" "share/bash-completion/completions/$DEB_NAME"
-put 644 "$DEB_STAGE/zsh" "share/zsh/vendor-completions/_$DEB_NAME"
-put 644 "$DEB_STAGE/fish" "share/fish/vendor_completions.d/$DEB_NAME.fish"
-gzip -9n "$usr"/share/man/man1/*.1
-[ ! -e "$doc/changelog" ] || gzip -9n "$doc/changelog"
-find "$DEB_STAGE" -exec touch -h -d "@$SOURCE_DATE_EPOCH" {} +
-
-sed -e "s|\${DEB_ARCH}|$DEB_ARCH|; s|\${DEB_VERSION}|$DEB_VERSION|; s|\${DEB_MTIME}|$DEB_MTIME|; s|\${DEB_STAGE}|$DEB_STAGE|" \
-	-e "s|\${DEB_NAME}|$DEB_NAME|; s|\${DEB_MAINTAINER}|$DEB_MAINTAINER|; s|\${DEB_HOMEPAGE}|${HOMEPAGE:-}|; s|\${DEB_LICENSE}|${LICENSE:-}|" scripts/deb/nfpm.yaml >"$DEB_STAGE/nfpm.yaml"
-GOFLAGS= GOARCH= "$go" tool -modfile=scripts/deb/go.mod nfpm package --config "$DEB_STAGE/nfpm.yaml" --packager deb \
-	--target "$out/${DEB_NAME}_${DEB_VERSION}_$DEB_ARCH.deb" >&2
-echo "$out/${DEB_NAME}_${DEB_VERSION}_$DEB_ARCH.deb"

@@ -2,7 +2,15 @@ module github.com/baton-ha/baton/scripts/deb
 
 go 1.26.0
 
-tool github.com/goreleaser/nfpm/v2/cmd/nfpm
+tool (
+	github.com/baton-ha/baton/scripts/deb/licenses
+	github.com/goreleaser/nfpm/v2/cmd/nfpm
+)
+
+require (
+	github.com/google/licensecheck v0.3.1
+	golang.org/x/mod v0.12.0
+)
 
 require (
 	dario.cat/mergo v1.0.2 // indirect

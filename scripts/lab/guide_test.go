@@ -171,7 +171,7 @@ func TestGuide(t *testing.T) {
 			home := map[string]string{"baton.deb": deb}
 			if name == "validator" {
 				home = map[string]string{
-					"baton-validator.deb": build(t, `make validator-deb DIST="$OUT"`),
+					"baton-validator.deb": build(t, `NAME=baton-validator scripts/deb/build.sh "$OUT"`),
 					"cometbft": build(t, `CGO_ENABLED=0 GOBIN="$OUT" go install "$(go -C cmd/validator list -m `+
 						`-f '{{.Path}}/cmd/cometbft@{{.Version}}' github.com/cometbft/cometbft)"`),
 				}
