@@ -148,10 +148,9 @@ func (c *Config) join(next *Config, opts JoinOptions, peerAddr, gossipAddr strin
 		}
 	}
 	public := map[string]string{c.Paths().Genesis: genesisName}
-	if c.API.Tokens != "" {
-		next.API.Tokens = "tokens"
-		next.API.Auth = ""
-		public[c.Resolve(c.API.Tokens)] = next.API.Tokens
+	if c.API.Auth != "" {
+		next.API.Auth = "tokens"
+		public[c.Resolve(c.API.Auth)] = next.API.Auth
 	}
 	text := next.Encode()
 	if _, err := (Program{}).Parse(text, "", nil); err != nil {

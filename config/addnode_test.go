@@ -21,7 +21,7 @@ func TestJoin(t *testing.T) {
 	}
 	like := filepath.Join(dir, "cluster", "node2", "config.json")
 	token, _, _ := settings.NewToken("shop", settings.ScopeRead)
-	t.Setenv("BATON_API_TOKENS", filepath.Join(dir, "tokens"))
+	t.Setenv("BATON_API_AUTH", filepath.Join(dir, "tokens"))
 	if err := os.WriteFile(filepath.Join(dir, "tokens"), []byte(token.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func TestJoin(t *testing.T) {
 	if res.Gossip != "10.0.0.4:7000" || res.Peer != "10.0.0.4:7001" {
 		t.Errorf("%+v", res)
 	}
-	t.Setenv("BATON_API_TOKENS", "")
+	t.Setenv("BATON_API_AUTH", "")
 	old, err := baton.Open(like)
 	if err != nil {
 		t.Fatal(err)
@@ -43,8 +43,8 @@ func TestJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := n.Config
-	if n.Tokens[token.Hash] != token || c.API.Tokens != "tokens" {
-		t.Errorf("the new node has the tokens %v in %q", n.Tokens, c.API.Tokens)
+	if n.Tokens[token.Hash] != token || c.API.Auth != "tokens" {
+		t.Errorf("the new node has the tokens %v in %q", n.Tokens, c.API.Auth)
 	}
 	if self, ok := c.Self(); !ok || c.ID != "node4" || self.PublicKey != res.PublicKey || len(c.Peer.Peers) != 4 ||
 		c.API.Listen != "10.0.0.4:7002" {

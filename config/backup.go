@@ -80,7 +80,7 @@ func (c *Config) bundledFiles() []bundledFile {
 		{&c.Keys.Bridge, "", bridgeKeyFile},
 		{&c.Keys.App, "", "keys/app.json"},
 		{&c.Keys.Token, "", "keys/token"},
-		{&c.API.Tokens, "", "tokens"},
+		{&c.API.Auth, "", "tokens"},
 		{&c.API.TLSCert, "", "tls.crt"},
 		{&c.API.TLSKey, "", "keys/tls.key"},
 		{&c.ObjectStore.CAFile, "", "object-store-ca.crt"},

@@ -306,7 +306,7 @@ func (c *Config) Files() (paths []string) {
 	k := &c.Keys
 	names := []string{
 		c.GenesisFile, k.Node, k.Processor, k.App, k.Bridge, k.Listener, k.Approver, k.Submitter, c.API.TLSCert,
-		c.API.TLSKey, c.API.Tokens, k.Token,
+		c.API.TLSKey, c.API.Auth, k.Token,
 	}
 	secrets := []string{c.Raftify.Encrypt, string(k.Passphrase), c.Index.Database}
 	for _, w := range c.Index.Webhooks {

@@ -143,9 +143,6 @@ func (p Program) complete(cfg *Config, getenv func(string) string) error {
 			return err
 		}
 	}
-	if cfg.API.Tokens == "" {
-		cfg.API.Tokens, cfg.API.Auth = cfg.API.Auth, ""
-	}
 	cfg.Raftify.ID = cmp.Or(cfg.Raftify.ID, cfg.ID)
 	for i := range cfg.Bridges {
 		cfg.Bridges[i] = cfg.Bridges[i].withDefaults()

@@ -32,7 +32,7 @@ type Node struct {
 	// ListenerKey, ApproverKey and SubmitterKey are nil without the role.
 	ListenerKey, ApproverKey, SubmitterKey *ethsig.PrivateKey
 	TLS                                    *tls.Certificate // of the API; nil for plain HTTP
-	// Tokens are those that clients need, nil without api.tokens. Token is the secret in keys.token, or empty.
+	// Tokens are those that clients need, nil without api.auth. Token is the secret in keys.token, or empty.
 	Tokens settings.Tokens
 	Token  string
 	// the first encrypts, the others are accepted; nil if gossip is not encrypted

@@ -11,22 +11,22 @@ import (
 	"github.com/baton-ha/baton/node/settings"
 )
 
-// maxTokensBytes bounds the file api.tokens: some 100,000 tokens.
+// maxTokensBytes bounds the file api.auth: some 100,000 tokens.
 const maxTokensBytes = 16 << 20
 
-// tokens reads the file api.tokens. It returns nil if the config names none.
+// tokens reads the file api.auth. It returns nil if the config names none.
 func (c *Config) tokens() (settings.Tokens, error) {
-	if c.API.Tokens == "" {
+	if c.API.Auth == "" {
 		return nil, nil //nolint:nilnil // nil means that nobody needs a token
 	}
-	path := c.Resolve(c.API.Tokens)
+	path := c.Resolve(c.API.Auth)
 	data, err := readBounded(path, maxTokensBytes)
 	if err != nil {
-		return nil, fmt.Errorf("api.tokens: %w; `token new` prints its lines", err)
+		return nil, fmt.Errorf("api.auth: %w; `token issue` prints its lines", err)
 	}
 	tokens, err := settings.ParseTokens(string(data))
 	if err != nil {
-		return nil, fmt.Errorf("api.tokens %s: %w", path, err)
+		return nil, fmt.Errorf("api.auth %s: %w", path, err)
 	}
 	return tokens, nil
 }
@@ -58,11 +58,11 @@ func (n *Node) AccessWarnings() (warnings []string) {
 	c := n.Config
 	switch asksOthers := len(c.Upstream)+len(c.Sync.Sources)+len(c.API.Indexers) > 0; {
 	case n.Tokens == nil && n.Token != "":
-		warnings = append(warnings, "this node uses keys.token for all of its clients, who need none: set api.tokens")
+		warnings = append(warnings, "this node uses keys.token for all of its clients, who need none: set api.auth")
 	case n.Tokens != nil && n.Token == "" && asksOthers:
 		warnings = append(warnings, "no token is sent to upstream, sync.sources or api.indexers: set keys.token")
 	case n.Tokens != nil && len(n.Tokens) == 0:
-		warnings = append(warnings, "api.tokens is empty, so no client is admitted")
+		warnings = append(warnings, "api.auth is empty, so no client is admitted")
 	}
 	for _, l := range []struct{ key, addr, may string }{
 		{"api.listen", c.API.Listen, "reads all accounts and sends transactions"},
@@ -72,8 +72,8 @@ func (n *Node) AccessWarnings() (warnings []string) {
 		if ip, _ := netip.ParseAddr(host); err != nil || host == "localhost" || ip.Unmap().IsLoopback() {
 			continue
 		}
-		if c.API.Tokens == "" {
-			warnings = append(warnings, fmt.Sprintf("whoever reaches %s %s %s: set api.tokens", l.key, l.addr, l.may))
+		if c.API.Auth == "" {
+			warnings = append(warnings, fmt.Sprintf("whoever reaches %s %s %s: set api.auth", l.key, l.addr, l.may))
 		}
 		if c.API.TLSCert == "" {
 			warnings = append(warnings,

@@ -33,7 +33,7 @@ func (c *Config) Validate() error {
 	if !c.Keys.Passphrase.valid() {
 		p.Add("keys.passphrase", string(c.Keys.Passphrase), "nothing, file:PATH, env:NAME or credential:NAME")
 	}
-	for key, path := range map[string]string{"keys.token": c.Keys.Token, "api.tokens": c.API.Tokens} {
+	for key, path := range map[string]string{"keys.token": c.Keys.Token, "api.auth": c.API.Auth} {
 		if settings.HasSecret(path) {
 			p.Add(key, "a token", "the path of a file")
 		}

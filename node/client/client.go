@@ -57,7 +57,7 @@ type Options struct {
 	// HTTP sends the requests. It must not follow redirects and needs no timeout. The default is a client of this
 	// package.
 	HTTP *http.Client
-	// Token is the bearer token for nodes with api.tokens. All nodes of the client receive it.
+	// Token is the bearer token for nodes with api.auth. All nodes of the client receive it.
 	Token string
 	// Chain is the chain's identity from a trusted source, such as the genesis file. The default is what the nodes
 	// report. See [Client.Chain].

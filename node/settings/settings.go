@@ -112,10 +112,8 @@ type API struct {
 	// TLSCert and TLSKey are the PEM files of the certificate chain and its key. Without them the API uses plain HTTP.
 	TLSCert string `json:"tls_cert"`
 	TLSKey  string `json:"tls_key"`
-	// Tokens is the file of the bearer tokens that clients need, here and at sync.listen. Without it nobody needs one.
-	Tokens string `json:"tokens"`
-	// Auth is a second key for Tokens. Package config moves its value there.
-	Auth string `json:"auth,omitempty"`
+	// Auth is the file of the bearer tokens that clients need, here and at sync.listen. Without it nobody needs one.
+	Auth string `json:"auth"`
 	// RateLimit is how many requests a second one client may make; 0 means no limit. Further requests are
 	// answered 429. Each transaction of a list counts. Health checks, metrics and the files of the page do not.
 	RateLimit int `json:"rate_limit"`
@@ -135,7 +133,7 @@ type API struct {
 
 	// Certificate enables HTTPS. Package config reads it from TLSCert and TLSKey. It may be nil.
 	Certificate *tls.Certificate `json:"-"`
-	// ValidTokens is the content of Tokens, which package config reads. Nil means that nobody needs a token.
+	// ValidTokens is the content of Auth, which package config reads. Nil means that nobody needs a token.
 	ValidTokens Tokens `json:"-"`
 	// HeaderTimeout is the time for sending the header of a request.
 	HeaderTimeout time.Duration `json:"-"`
@@ -162,9 +160,6 @@ func (a *API) Check(p *Problems) {
 	}
 	if (a.TLSCert == "") != (a.TLSKey == "") {
 		p.Add("api.tls_cert", a.TLSCert, "both api.tls_cert and api.tls_key, or neither")
-	}
-	if a.Auth != "" {
-		p.Add("api.auth", a.Auth, "nothing beside api.tokens, which means the same")
 	}
 	p.InRange("api.rate_limit", a.RateLimit, 0, maxQueue)
 	p.InRange("api.rate_burst", a.RateBurst, 0, maxQueue)

@@ -89,7 +89,7 @@ func CheckSecret(secret string) error {
 	return nil
 }
 
-// String returns the token's line for the file api.tokens, without a line feed.
+// String returns the token's line for the file api.auth, without a line feed.
 func (t Token) String() string {
 	return fmt.Sprintf("%s %x %s", t.Name, t.Hash[:], strings.Join(t.Scope.Names(), ","))
 }
@@ -112,14 +112,14 @@ func (t Tokens) Fingerprint() string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// ParseTokens parses the file api.tokens: a line of [Token.String] for each token. # begins a comment. The result is
+// ParseTokens parses the file api.auth: a line of [Token.String] for each token. # begins a comment. The result is
 // not nil. The error names the line and never repeats it, since it may hold a secret by mistake.
 func ParseTokens(text string) (Tokens, error) {
 	tokens := Tokens{}
 	for i, line := range strings.Split(text, "\n") {
 		if HasSecret(line) {
 			return nil, fmt.Errorf("line %d: it has a token itself, which readers of the file may know now: remove "+
-				"it, and make a new one with `token new --out`", i+1)
+				"it, and make a new one with `token issue --out`", i+1)
 		}
 		line, _, _ = strings.Cut(line, "#")
 		fields := strings.Fields(line)
@@ -140,7 +140,7 @@ func ParseTokens(text string) (Tokens, error) {
 
 func parseToken(fields []string) (t Token, err error) {
 	if len(fields) != 3 {
-		return t, errors.New("want a name, the hash of a token and its scopes, as `token new` prints them")
+		return t, errors.New("want a name, the hash of a token and its scopes, as `token issue` prints them")
 	}
 	if t.Name = fields[0]; !validID(t.Name) {
 		return t, errTokenName

@@ -74,10 +74,10 @@ export class Cluster {
   // requireToken makes a new token the only one of a running node, and returns it. Without scopes the node needs none.
   async requireToken(node, scopes) {
     const file = path.join(this.dir, 'tokens');
-    const made = scopes && await run(this.binary, ['token', 'new', '--name', 'test', '--scopes', scopes, '--json']);
+    const made = scopes && await run(this.binary, ['token', 'issue', '--name', 'test', '--scopes', scopes, '--json']);
     const { token, line } = made ? JSON.parse(made.stdout) : {};
     const config = JSON.parse(await readFile(node.config, 'utf8'));
-    config.api.tokens = made ? file : '';
+    config.api.auth = made ? file : '';
     await writeFile(file, line ?? '');
     await writeFile(node.config, JSON.stringify(config));
     await run(this.binary, ['reload', '--config', node.config]);

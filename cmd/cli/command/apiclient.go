@@ -65,7 +65,7 @@ func (f *APIFlags) Open(parent context.Context) (ctx context.Context, c *client.
 			return nil, nil, nil, err
 		}
 		urls = []string{localURL(cfg.API.Listen)}
-		if cfg.API.Tokens != "" && opts.Token == "" { // the operator needs no token at the admin socket
+		if cfg.API.Auth != "" && opts.Token == "" { // the operator needs no token at the admin socket
 			urls[0] = "http://admin"
 			opts.HTTP = admin.Client(cfg.Paths().DataDir)
 		} else if path := cfg.Paths().TLSCert; path != "" {

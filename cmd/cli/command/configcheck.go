@@ -40,7 +40,7 @@ func (f *adminFlags) compareWithCluster(ctx context.Context, files *config.Node)
 		var texts []string
 		switch {
 		case a.ID == cfg.ID && a.Value != nil && a.Value.Tokens != own.Tokens:
-			texts = []string{"api.tokens has changed, and needs `baton reload`"}
+			texts = []string{"api.auth has changed, and needs `baton reload`"}
 		case a.ID == cfg.ID:
 		case a.Error == node.KeyRefused:
 			texts = []string{"the key of this node is refused: it was removed or replaced, or is not added yet"}
@@ -81,7 +81,7 @@ func differences(self string, own, other *api.Settings, fatal map[string]bool) (
 		own.KickAfterMs/1000)
 	add(other.AppSection && !own.AppSection, false, "the config has the section app, and here it has none")
 	add(own.Tokens != "" && other.Tokens == "", false, "requests need no token")
-	add(other.Tokens != "" && own.Tokens != other.Tokens, false, "other tokens are loaded than in api.tokens here")
+	add(other.Tokens != "" && own.Tokens != other.Tokens, false, "other tokens are loaded than in api.auth here")
 	accepts := func(a, b *api.Settings) bool {
 		return len(b.GossipKeys) == 0 || slices.Contains(a.GossipKeys, b.GossipKeys[0])
 	}

@@ -28,7 +28,7 @@ func newReloadCmd(p *Program) *cobra.Command {
 		Use: "reload", Short: "Make a running node reload its config", Args: cobra.NoArgs,
 		Long: "reload applies the settings that can change while the node runs: log.level, the addresses of the\n" +
 			"peers, the gossip keys (raftify.encrypt), api.rate_limit and api.rate_burst, limits.chain_bytes\n" +
-			"and limits.chain_burst, sync.rate, upgrade.to, api.tokens, and the API's certificate. It prints the\n" +
+			"and limits.chain_burst, sync.rate, upgrade.to, api.auth, and the API's certificate. It prints the\n" +
 			"changed settings and those that need a restart. An invalid config changes nothing.\n\n" +
 			"SIGHUP and `systemctl reload` do the same, and only log the result.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -119,7 +119,7 @@ func (r *reloader) apply() (api.Reloaded, error) {
 	if d.take("api.rate_limit", "api.rate_burst") {
 		r.server.SetRateLimit(c.API.RateLimit, c.API.RateBurst)
 	}
-	if d.take("api.tokens") {
+	if d.take("api.auth") {
 		r.server.SetTokens(next.Tokens)
 		r.files.Tokens = next.Tokens
 	}
@@ -183,7 +183,7 @@ func (r *reloader) compare(next *config.Node) *difference {
 		"keys.app":       !bytes.Equal(next.AppKey, r.files.AppKey),
 		"keys.processor": !bytes.Equal(next.ProcessorKey, r.files.ProcessorKey),
 		"keys.token":     next.Token != r.files.Token,
-		"api.tokens":     !reflect.DeepEqual(next.Tokens, r.files.Tokens),
+		"api.auth":       !reflect.DeepEqual(next.Tokens, r.files.Tokens),
 		"genesis_file":   !reflect.DeepEqual(next.Genesis, r.files.Genesis),
 	}}
 	for key, value := range d.next {

@@ -82,7 +82,7 @@ func newRoot(p *Program) *cobra.Command {
 		flagset.Group("key", "Create, encrypt and replace keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p),
 			newKeyBackupCmd()),
-		flagset.Group("token", "Create tokens for the API", newTokenNewCmd()),
+		flagset.Group("token", "Create tokens for the API", newTokenIssueCmd()),
 		flagset.Group("message", "Keep faulty messages of the application out", newMessageDisableCmd(p),
 			newMessageEnableCmd(p)),
 		flagset.Group("debug", "Debug a running node", newDebugPprofCmd(p)),

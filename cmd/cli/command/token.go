@@ -12,20 +12,20 @@ import (
 	"github.com/baton-ha/baton/node/settings"
 )
 
-func newTokenNewCmd() *cobra.Command {
+func newTokenIssueCmd() *cobra.Command {
 	var (
 		name, scopes, out string
 		asJSON            bool
 	)
 	cmd := &cobra.Command{
-		Use: "new --name NAME --scopes LIST [--out FILE]", Aliases: []string{"issue"},
+		Use:   "issue --name NAME --scopes LIST [--out FILE]",
 		Short: "Create a token for the API", Args: cobra.NoArgs,
-		Long: "new creates a bearer token and prints its line for the file api.tokens, which has only the hash.\n" +
+		Long: "issue creates a bearer token and prints its line for the file api.auth, which has only the hash.\n" +
 			"With --out it writes the token to a new file of mode 0600. Without --out it prints the token, too.\n" +
 			"Add the line to that file on each node, and reload the node. Remove the line to revoke the token.\n\n" +
 			"submit permits to send transactions, read to read all blocks and accounts, and monitor to read the\n" +
 			"metrics and the state of the members. `baton tx` needs submit and read, a replica all three.",
-		Example: "  baton token new --name shop --scopes submit,read --out shop.token >> /etc/baton/tokens",
+		Example: "  baton token issue --name shop --scopes submit,read --out shop.token >> /etc/baton/tokens",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			scope, err := settings.ParseScope(scopes)
 			if err != nil {

@@ -33,7 +33,7 @@ func TestTokens(t *testing.T) {
 
 	lines := map[string]string{}
 	for name, scopes := range map[string]string{"shop": "submit,read", "replica": "submit,read,monitor"} {
-		lines[name] = good(t, "token", "new", "--name", name, "--scopes", scopes, "--out", filepath.Join(home, name))
+		lines[name] = good(t, "token", "issue", "--name", name, "--scopes", scopes, "--out", filepath.Join(home, name))
 	}
 	install := func(text string) {
 		t.Helper()
@@ -42,8 +42,8 @@ func TestTokens(t *testing.T) {
 		}
 	}
 	install(lines["shop"] + lines["replica"])
-	edit(t, conf, func(file map[string]any) { section(file, "api")["tokens"] = tokens })
-	clitest.MustHave(t, good(t, "reload", "--config", conf), "changed: api.tokens")
+	edit(t, conf, func(file map[string]any) { section(file, "api")["auth"] = tokens })
+	clitest.MustHave(t, good(t, "reload", "--config", conf), "changed: api.auth")
 	shop := "file:" + filepath.Join(home, "shop")
 	clitest.MustHave(t, refused(t, pay(at(host))...), "--token", "bad_token")
 	clitest.MustHave(t, good(t, pay(at(host), "--token", shop)...), "block 2")
@@ -65,13 +65,13 @@ func TestTokens(t *testing.T) {
 	clitest.MustHave(t, refused(t, pay(at(own))...), "bad_token")
 
 	install("shop is revoked")
-	clitest.MustHave(t, refused(t, "reload", "--config", conf), "api.tokens", "line 1")
+	clitest.MustHave(t, refused(t, "reload", "--config", conf), "api.auth", "line 1")
 	good(t, pay(at(host), "--token", shop)...)
 	install(lines["replica"])
-	clitest.MustHave(t, good(t, "config", "check", "--config", conf), "api.tokens has changed")
-	clitest.MustHave(t, good(t, "reload", "--config", conf), "changed: api.tokens")
+	clitest.MustHave(t, good(t, "config", "check", "--config", conf), "api.auth has changed")
+	clitest.MustHave(t, good(t, "reload", "--config", conf), "changed: api.auth")
 	t.Setenv("BATON_TOKEN", shop)
-	clitest.MustHave(t, refused(t, pay(at(host))...), "not in api.tokens")
+	clitest.MustHave(t, refused(t, pay(at(host))...), "not in api.auth")
 
 	_, replicaLog := replica.wait(t)
 	_, log := processor.wait(t)
@@ -87,14 +87,14 @@ func TestConfigCheckWarnsOfOpenListeners(t *testing.T) {
 	}
 	t.Setenv("BATON_SYNC_LISTEN", "0.0.0.0:7003")
 	clitest.MustHave(t, good(t, "config", "check", "--local", "--config", conf),
-		"warning: whoever reaches sync.listen", "set api.tokens", "set api.tls_cert")
+		"warning: whoever reaches sync.listen", "set api.auth", "set api.tls_cert")
 	tokens := filepath.Join(filepath.Dir(conf), "tokens")
-	t.Setenv("BATON_API_TOKENS", "tokens")
-	clitest.MustHave(t, refused(t, "config", "check", "--local", "--config", conf), "api.tokens")
+	t.Setenv("BATON_API_AUTH", "tokens")
+	clitest.MustHave(t, refused(t, "config", "check", "--local", "--config", conf), "api.auth")
 	if err := os.WriteFile(tokens, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out := good(t, "config", "check", "--local", "--config", conf); strings.Contains(out, "set api.tokens") {
+	if out := good(t, "config", "check", "--local", "--config", conf); strings.Contains(out, "set api.auth") {
 		t.Errorf("with tokens: %s", out)
 	}
 	secret := strings.Fields(good(t, "token", "issue", "--name", "shop", "--scopes", "read"))[1]

@@ -42,8 +42,8 @@ func (c *Config) Validate() error {
 	var p settings.Problems
 	p.NotEmpty("api.listen", c.Listen, "an address")
 	c.API.Check(&p)
-	if c.Tokens != "" && c.ValidTokens == nil { // the API would be open
-		p.Add("api.tokens", c.Tokens, "a file that was loaded: set API.ValidTokens")
+	if c.Auth != "" && c.ValidTokens == nil { // the API would be open
+		p.Add("api.auth", c.Auth, "a file that was loaded: set API.ValidTokens")
 	}
 	c.Limits.Check(&p)
 	return errors.Join(p...)

@@ -203,7 +203,7 @@ func (d *document) add(r route, tag string) object {
 		"operationId": r.name, "summary": r.summary, "tags": []string{tag}, "parameters": params, "responses": answers,
 	}
 	for _, scopes := range r.needs(nil) {
-		security := []object{{}} // a node without api.tokens needs none
+		security := []object{{}} // a node without api.auth needs none
 		for _, name := range scopes.Names() {
 			security = append(security, object{"token": []string{name}})
 		}

@@ -52,7 +52,7 @@ func (g *guard) check(r *http.Request, n need) (name string, refusal *api.Error)
 	// The time of the look-up reveals at most a part of a hash, which is no secret.
 	token, valid := tokens[settings.HashToken(secret)]
 	if !valid {
-		return "", badToken("the token is not in api.tokens of this node, or the node was not reloaded since")
+		return "", badToken("the token is not in api.auth of this node, or the node was not reloaded since")
 	}
 	for _, scopes := range n {
 		if token.Scope&scopes == 0 {

@@ -138,7 +138,7 @@ func TestNoTokensAdmitNobody(t *testing.T) {
 	checkAccess(t, withTokens(t, io.Discard, nil).Handler(), "GET", "/v1/status", "Bearer any", "")
 	cfg := defaultConfig()
 	cfg.Listen = "127.0.0.1:0"
-	cfg.Tokens = "a file that nobody has read"
+	cfg.Auth = "a file that nobody has read"
 	if cfg.Validate() == nil {
 		t.Error("the API would be open")
 	}

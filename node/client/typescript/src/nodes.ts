@@ -21,7 +21,7 @@ export interface NodeOptions {
    * together. The default is 2, or 1 if there is only one node.
    */
   witnesses?: number;
-  /** The bearer token for nodes with api.tokens. All nodes receive it, and the visitors of a page can read it. */
+  /** The bearer token for nodes with api.auth. All nodes receive it, and the visitors of a page can read it. */
   token?: string;
   /** Receives each false or old answer that the client has refused. The default is console.warn. */
   onLie?(lie: VerificationError): void;
