@@ -82,7 +82,11 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 	for _, cfg := range configs {
 		path := b.configPath(cfg.ID)
 		res.Configs = append(res.Configs, path)
-		err = errors.Join(err, replaceFile(path, cfg.Encode(), 0o644))
+		mode := cfg.fileMode()
+		if old, err := os.Stat(path); err == nil {
+			mode = old.Mode().Perm()
+		}
+		err = errors.Join(err, replaceFile(path, cfg.Encode(), mode))
 	}
 	if err := errors.Join(err, b.writeGenesis()); err != nil {
 		return nil, fmt.Errorf("the contract %s exists, but its files could not be written: %w", res.Contract, err)

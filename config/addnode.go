@@ -41,7 +41,8 @@ type JoinResult struct {
 	PublicKey string `json:"public_key"`
 	Gossip    string `json:"gossip_addr"`
 	Peer      string `json:"peer_addr"`
-	// Needs has the files and the passphrase that the config names, and that are not in the new directory.
+	// Needs has the files and the passphrase that the config names, and that are not in the new directory. It also
+	// names a config that only its owner may read.
 	Needs []string `json:"needs,omitempty"`
 }
 
@@ -175,7 +176,8 @@ func (c *Config) join(next *Config, opts JoinOptions, peerAddr, gossipAddr strin
 		errs = append(errs, err)
 	}
 	own, err := c.ProtectLike(c.Paths().NodeKey, EncodeKey(key))
-	errs = append(errs, err, writeNew(filepath.Join(keys, "node.json"), own, 0o600), writeNew(res.Config, text, 0o644))
+	errs = append(errs, err, writeNew(filepath.Join(keys, "node.json"), own, 0o600),
+		writeNew(res.Config, text, next.fileMode()))
 	res.Needs = next.needs()
 	return res, errors.Join(errs...)
 }
@@ -187,6 +189,9 @@ func (c *Config) needs() (needs []string) {
 		if values[key] != `""` {
 			needs = append(needs, key+" "+values[key])
 		}
+	}
+	if c.secret() {
+		needs = append(needs, accessHint(c.program))
 	}
 	return needs
 }

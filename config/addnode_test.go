@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/node/settings"
@@ -76,5 +77,52 @@ func TestJoin(t *testing.T) {
 		if left, err := os.ReadDir(bad.Out); err == nil && len(left) > 0 {
 			t.Errorf("%+v leaves %v", bad, left)
 		}
+	}
+}
+
+// The config of a new or a restored node reveals no secret of the original to other users.
+func TestCopiesOfAConfigKeepItsSecrets(t *testing.T) {
+	for name, tt := range map[string]struct {
+		key, value                 string
+		original, joined, restored os.FileMode
+	}{
+		"no secret":       {"log.level", "warn", 0o644, 0o644, 0o644},
+		"gossip key":      {"raftify.encrypt", strings.TrimSpace(NewGossipKey()), 0o644, 0o600, 0o644}, // a new one
+		"hidden original": {"app", `{"password":"x"}`, 0o640, 0o600, 0o600},
+	} {
+		t.Run(name, func(t *testing.T) {
+			must := func(err error) {
+				t.Helper()
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			check := func(path string, want os.FileMode, notes []string) {
+				t.Helper()
+				info, err := os.Stat(path)
+				must(err)
+				if info.Mode() != want || strings.Contains(strings.Join(notes, ""), "chgrp baton") != (want == 0o600) {
+					t.Errorf("%s has mode %v, want %v; notes %q", path, info.Mode(), want, notes)
+				}
+			}
+			dir := t.TempDir()
+			_, err := baton.Init(InitOptions{Out: dir, Hosts: []string{"10.0.0.1"}})
+			must(err)
+			like := filepath.Join(dir, "node1", "config.json")
+			must(baton.Edit(like, func(c *Config) error { return c.Set(tt.key, tt.value) }, nil))
+			must(os.Chmod(like, tt.original))
+
+			joined, err := baton.Join(JoinOptions{Like: like, ID: "node2", Host: "10.0.0.2", Out: t.TempDir()})
+			must(err)
+			check(joined.Config, tt.joined, joined.Needs)
+
+			n, err := baton.Open(like)
+			must(err)
+			bundle, err := n.Bundle(n.ProcessorKey, 1)
+			must(err)
+			restored, err := baton.Restore(&bundle, []string{"10.0.0.3"}, filepath.Join(dir, "restored"))
+			must(err)
+			check(filepath.Join(dir, "restored", "node1", "config.json"), tt.restored, restored.Notes)
+		})
 	}
 }

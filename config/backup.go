@@ -64,6 +64,8 @@ type Bundle struct {
 	Processor []byte          `json:"processor"` // the key file
 	// Files has the other files that the config names, by their path in a restored directory.
 	Files map[string][]byte `json:"files"`
+	// Private is true if other users could not read the config file.
+	Private bool `json:"private,omitempty"`
 	// Notes are those of [Restored].
 	Notes []string `json:"notes"`
 }
@@ -115,7 +117,7 @@ func (n *Node) Bundle(key ed25519.PrivateKey, from block.Height) (b Bundle, err 
 	}
 	c.Raftify.Encrypt = filePrefix + "keys/gossip.key"
 	b.Notes = c.restoreNotes(Program{Name: c.program}.StateDir())
-	// All users can read a restored config, so it gets no secret that the operator has kept out of the file.
+	// All users may read a restored config, so it gets no secret that the operator has kept out of the file.
 	defaults := DefaultConfig()
 	for _, v := range (Program{Name: c.program}).Variables(n.Config) {
 		if slices.Contains([]string{"app", "index.database", "bridges"}, v.Key) {
@@ -125,6 +127,7 @@ func (n *Node) Bundle(key ed25519.PrivateKey, from block.Height) (b Bundle, err 
 	}
 	c.Roles = []string{RoleProcessor}
 	b.Config = c.Encode()
+	b.Private = c.private
 	return b, nil
 }
 
@@ -142,7 +145,10 @@ func (p Program) Restore(b *Bundle, hosts []string, out string) (*Restored, erro
 	if err != nil {
 		return nil, fmt.Errorf("the config in the backup: %w", err)
 	}
-	res := &Restored{Notes: b.Notes}
+	res := &Restored{Notes: slices.Clone(b.Notes)}
+	if c.private = b.Private; c.secret() {
+		res.Notes = append(res.Notes, "each machine needs "+accessHint(p.Name))
+	}
 	_, peerPort, _ := net.SplitHostPort(c.Peer.Listen) // Parse has checked it
 	var keys []ed25519.PrivateKey
 	c.Raftify.PeerList = nil
@@ -181,9 +187,8 @@ func (p Program) Restore(b *Bundle, hosts []string, out string) (*Restored, erro
 		if err := next.Validate(); err != nil {
 			return nil, err
 		}
-		files["config.json"] = next.Encode()
 		files[c.Keys.Node] = EncodeKey(keys[i])
-		if err := writeNodeDir(filepath.Join(out, next.ID), files); err != nil {
+		if err := writeNodeDir(filepath.Join(out, next.ID), &next, files); err != nil {
 			return nil, err
 		}
 	}
@@ -218,7 +223,7 @@ func (c *Config) restoreNotes(stateDir string) []string {
 }
 
 // writeNodeDir creates the directory of a processor with its files.
-func writeNodeDir(dir string, files map[string][]byte) error {
+func writeNodeDir(dir string, c *Config, files map[string][]byte) error {
 	// The service must be able to read the public files, whatever the umask is.
 	err := errors.Join(os.MkdirAll(filepath.Join(dir, "keys"), 0o700), os.Chmod(dir, 0o755))
 	for name, data := range files {
@@ -227,5 +232,5 @@ func writeNodeDir(dir string, files map[string][]byte) error {
 			err = errors.Join(err, os.Chmod(path, 0o644))
 		}
 	}
-	return err
+	return errors.Join(err, writeNew(filepath.Join(dir, "config.json"), c.Encode(), c.fileMode()))
 }

@@ -68,6 +68,7 @@ type Config struct {
 	dir     string // absolute directory of config.json, or "" if the config does not come from a file
 	program string // the name of the program that has read the file
 	service Service
+	private bool // other users may not read the file
 }
 
 // The roles of a node. A node without the role processor is a replica: it follows the chain and serves the API, without

@@ -33,6 +33,26 @@ func (c *Config) Encode() []byte {
 	return out.Bytes()
 }
 
+// secret reports whether a copy of c must be hidden from other users. Only the operator can recognize a secret in the
+// section app or in a URL, so the mode of the original counts, too.
+func (c *Config) secret() bool {
+	return c.private || c.Raftify.Encrypt != "" && !isFile(c.Raftify.Encrypt) ||
+		strings.HasPrefix(c.Index.Database, "postgres")
+}
+
+// fileMode returns the mode for a copy of c.
+func (c *Config) fileMode() os.FileMode {
+	if c.secret() {
+		return 0o600
+	}
+	return 0o644
+}
+
+// accessHint describes how the service of a program gets access to a secret config.
+func accessHint(program string) string {
+	return "access for the service to config.json, which may have a secret: chgrp " + program + " and chmod 640 it"
+}
+
 // encodeSection returns a JSON object with the keys that are in always or differ from the defaults.
 func encodeSection(section, defaults reflect.Value, prefix string, always []string) string {
 	var members []string

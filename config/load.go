@@ -111,6 +111,9 @@ func (p Program) read(path string) (*Config, error) {
 	cfg.dir = filepath.Dir(abs)
 	cfg.program = p.Name
 	cfg.service = p.serviceOf(abs)
+	if info, err := os.Stat(path); err == nil {
+		cfg.private = info.Mode()&0o004 == 0
+	}
 	return cfg, nil
 }
 
