@@ -33,7 +33,17 @@ func fixture(prepare func(cfg *node.Config)) Options {
 	}}
 }
 
-// writeFixture writes testdata/folder-N.tar.zst for the present format N.
+// fixtureName returns the file in testdata for the format of a data directory.
+func fixtureName(t *testing.T, dataDir string) string {
+	t.Helper()
+	format, err := os.ReadFile(filepath.Join(dataDir, "format"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return filepath.Join("testdata", "directory-"+strings.TrimSpace(string(format))+".tar.zst")
+}
+
+// writeFixture writes testdata/directory-N.tar.zst for the present format N.
 func writeFixture(t *testing.T) {
 	t.Helper()
 	var dir string
@@ -52,11 +62,7 @@ func writeFixture(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "want"), []byte(want), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	format, err := os.ReadFile(filepath.Join(dir, "data", "format"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	name := filepath.Join("testdata", "directory-"+strings.TrimSpace(string(format))+".tar.zst")
+	name := fixtureName(t, filepath.Join(dir, "data"))
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		t.Fatalf("%s exists. It stays as it is from its release on; before, delete it first", name)
@@ -120,7 +126,7 @@ func TestOldDirs(t *testing.T) {
 	if *makeFixture {
 		writeFixture(t)
 	}
-	files, err := filepath.Glob("testdata/folder-*.tar.zst")
+	files, err := filepath.Glob("testdata/directory-*.tar.zst")
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
 	}
@@ -150,6 +156,9 @@ func TestOldDirs(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.Stop(0)
+			if _, err := os.Stat(fixtureName(t, cfg.DataDir)); err != nil {
+				t.Errorf("the present format is not recorded: run `make fixture`: %v", err)
+			}
 			signers := cfg.Genesis.Signers()
 			if rep, err := blockstore.VerifyDir(nil, cfg.DataDir, &signers, genesis.Block.Hash()); err != nil ||
 				!rep.OK() || rep.Committed != st.Height()+1 {
