@@ -184,6 +184,10 @@ market-page: market-build ## build the market's page after a change of market.ts
 picture: build ## node/docs/failover.png: the status page after its leader was killed (needs npm and Chromium)
 	scripts/page-test/run.sh picture
 
+compat: ## record new names of the HTTP API, the configs and the Go packages, and the validator's state
+	$(GO) test -count=1 ./scripts/compat -update
+	$(GO) -C cmd/validator test -count=1 -run '^TestSignStateIsKept$$' ./signstate -update
+
 fixture: ## record a data directory after a change of the format on disk; tests open it from then on
 	$(GO) test -count=1 -run '^TestOldDirs$$' -v ./node/apptest -fixture
 

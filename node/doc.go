@@ -11,13 +11,14 @@
 //
 // # Supported packages
 //
-// Other programs may import these. All other packages of this module may change with every release.
+// Other programs may import these. All other packages of this module may change with every release, and so may the
+// bridge (docs/COMPATIBILITY.md).
 //
 //	cmd/cli                     Main: a whole program for an application, with all modules
 //	cmd/cli/command             Main with a list of modules: cmd/cli/bridge, index, s3 and demo
 //	node/chain                  what an application sees
 //	node/apptest                tests for an application
-//	node/modules/bridge/ledger  Withdraw, and the events of bridges
+//	node/modules/bridge/ledger  Withdraw, and the events of bridges; experimental
 //	node/client                 the client of the HTTP API; node/api has its types and errors
 //	blockstore/block            blocks, transactions and their signatures
 //	node                        a processor or a replica inside a program of your own, with the types of

@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"encoding/hex"
 	"errors"
+	"os"
 	"strings"
 	"testing"
 
@@ -72,6 +73,19 @@ func TestFileIsForOneNodeKey(t *testing.T) {
 		if present, from := again.Present(); !present.Equal(key(2)) || from != 20 || again.Key(public(3)) == nil {
 			t.Errorf("read again: %s from %d", block.KeyOf(present), from)
 		}
+	}
+}
+
+// This program reads the file that version 0.1 writes after a rotation.
+func TestOldKeyring(t *testing.T) {
+	cfg := testConfig()
+	text, err := os.ReadFile("testdata/keys-1")
+	if err := errors.Join(err, blockstore.WriteFile(cfg.Disk, cfg.Path(), string(text))); err != nil {
+		t.Fatal(err)
+	}
+	r := open(t, cfg)
+	if present, from := r.Present(); !present.Equal(key(2)) || from != 20 || r.Key(public(3)) == nil {
+		t.Errorf("%s from %d", block.KeyOf(present), from)
 	}
 }
 
