@@ -182,6 +182,8 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 			"external chain. If the receiver refuses the payment, the account gets the amount back, without\n" +
 			"the fee. With --wait the command ends when the withdrawal is closed.\n" +
 			command.TxLong,
+		Example: "  baton tx withdraw --api http://127.0.0.1:7002 --key me.json --bridge eth --to $ADDRESS " +
+			"--asset ETH --amount 5",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var err error
 			if m.To, err = ethsig.ParseAddress(to); err != nil {

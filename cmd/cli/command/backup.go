@@ -36,6 +36,7 @@ func newKeyBackupCmd() *cobra.Command {
 		Use: "backup --out FILE", Short: "Create the key that opens backups", Args: cobra.NoArgs,
 		Long: "backup writes a new identity file of age, and prints its public key: the value for\n" +
 			"backup.recipient. No node needs the file. Without it no backup can be restored.",
+		Example: "  baton key backup --out backup.key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			data, recipient := config.NewBackupKey()
 			if err := createSecret(out, data); err != nil {
@@ -59,7 +60,8 @@ func newBackupCmd(p *Program) *cobra.Command {
 			"The node must have a leader. When the archive has been read back, backup removes this node's\n" +
 			"archives beyond backup.keep. Those of other nodes, and those from before a recovery, stay.\n" +
 			"baton-backup.timer runs the command every six hours. " + bucketHelp,
-		RunE: func(cmd *cobra.Command, _ []string) error { return job.run(cmd) },
+		Example: "  baton backup --config cluster/node1/config.json",
+		RunE:    func(cmd *cobra.Command, _ []string) error { return job.run(cmd) },
 	}
 	job.admin.add(cmd, p)
 	job.bucket.add(cmd, p)

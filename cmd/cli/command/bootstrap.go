@@ -32,6 +32,7 @@ func newBootstrapCmd(p *Program) *cobra.Command {
 			"refuses if a node shows that the chain has begun. After the loss of all disks no node can show that:\n" +
 			"the chain would begin again at block 0, and spent money could be spent again. Use\n" +
 			"`baton restore` then.",
+		Example: "  baton bootstrap --config /etc/baton/config.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			files, err := p.Open(admin.config)
 			if err != nil {

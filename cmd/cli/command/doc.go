@@ -3,8 +3,8 @@
 //
 //	func main() { command.Main("shop", nil, shop.New()) }
 //
-// Main, [Module] and [Commander] are supported. The other exported names are for the modules in cmd/cli, and may
-// change. The texts in this package have the name baton, which newRoot replaces.
+// Main, [Module], [Commander] and the groups of the help are supported. The other exported names are for the modules in
+// cmd/cli, and may change. The texts in this package have the name baton, which newRoot replaces.
 //
 // # Commands
 //

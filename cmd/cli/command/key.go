@@ -27,6 +27,7 @@ func newKeyNewCmd(p *Program) *cobra.Command {
 			"roles of a bridge need it. With --out it writes a new key file of mode 0600 and prints the\n" +
 			"public key. Without --out it prints the key file, including the private key. With --encrypt the\n" +
 			"file is encrypted.",
+		Example: "  baton key new --out me.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			key, data, err := newAccountKey(typ)
 			if err != nil {
@@ -87,6 +88,7 @@ func newKeyShowCmd(p *Program) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use: "show --key FILE", Short: "Print the public key of a key file", Args: cobra.NoArgs,
+		Example: "  baton key show --key me.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			key, err := p.LoadAccountKey(file)
 			if err != nil {
@@ -118,6 +120,7 @@ func newKeyGossipCmd() *cobra.Command {
 		Use: "gossip [--out FILE]", Short: "Create a gossip key", Args: cobra.NoArgs,
 		Long: "gossip creates a gossip key of 32 bytes. With --out it writes a new file of mode 0600.\n" +
 			"RARE-WORK.md describes how to change the key of a running cluster.",
+		Example: "  baton key gossip --out gossip.key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			text := config.NewGossipKey()
 			if out == "" {
@@ -139,6 +142,7 @@ func newKeyEncryptCmd(p *Program) *cobra.Command {
 			"passphrase that keys.passphrase in config.json names. Disks and backups may still contain the\n" +
 			"old file: encrypt keys before you use them, or create new ones.\n\n" +
 			"With --key - it encrypts data from a pipe, such as an archive of the directory with all keys.",
+		Example: "  baton key encrypt --key me.json --passphrase-from file:passphrase",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			data, err := f.read(cmd, p)
 			if err != nil {
@@ -184,6 +188,7 @@ func newKeyDecryptCmd(p *Program) *cobra.Command {
 	var f secretFlags
 	cmd := &cobra.Command{
 		Use: "decrypt --key FILE [--out FILE]", Short: "Decrypt a key file or an archive of keys", Args: cobra.NoArgs,
+		Example: "  baton key decrypt --key me.json --passphrase-from file:passphrase --out plain.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			data, err := p.ReadSecretFile(f.file)
 			if err != nil {

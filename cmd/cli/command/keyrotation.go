@@ -47,6 +47,7 @@ func newKeyRotateCmd(p *Program) *cobra.Command {
 			"The present key permits the new one. After a leak the root key must do that: only then is the old\n" +
 			"key worthless. Give its file with --root, or keep it offline: --request writes a file without\n" +
 			"secrets, `baton key grant` signs that file where the root key is, and --grant uses it.",
+		Example: "  baton key rotate-processor --request request.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			req, err := f.prepare(cmd.Context())
 			if err != nil {
@@ -178,6 +179,7 @@ func newKeyGrantCmd(p *Program) *cobra.Command {
 		Long: "grant adds the signature of a root key to a file of `baton key rotate-processor --request`. It\n" +
 			"needs no connection. The key that it names can sign the whole chain afterwards: compare it with\n" +
 			"the one that the request has printed.",
+		Example: "  baton key grant --key root1.json request.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var req api.RotationRequest
 			key, err := p.LoadKey(file)
@@ -208,6 +210,7 @@ func newKeyExportCmd(p *Program) *cobra.Command {
 			"recovery with an older key needs the root key. The file is encrypted if the\n" +
 			"node's own file is. A node that was stopped may have missed a rotation: compare the printed key\n" +
 			"with /v1/keys.",
+		Example: "  baton key export-processor --out processor.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			data, key, err := p.presentKeyFile(file)
 			if err == nil {

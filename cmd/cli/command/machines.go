@@ -75,6 +75,7 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 			"machine with the same id and a new node key, and locks the old machine out. Run it on another member.\n" +
 			"Copy DIR to /etc/baton on HOST, start the node there, and delete DIR here. The node fetches the\n" +
 			"chain, and gets the vote of the old one when it has caught up.",
+		Example: "  baton member replace --id node3 --host 10.0.0.5 --out node3",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var own api.Status
 			if err := socket.call(cmd.Context(), http.MethodGet, "/status", nil, &own); err != nil {
@@ -135,6 +136,7 @@ func newMemberMoveCmd(p *Program) *cobra.Command {
 			"Then stop the node, and start it at the new address. The other nodes need no change.\n\n" +
 			"If the node does not run, only its config file changes. At its start the node announces only\n" +
 			"its gossip address. Run the same command again then, so that the members get its peer address.",
+		Example: "  baton member move --host 10.0.1.2",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			move, err := p.PlanMove(socket.config, host)
 			if err != nil {

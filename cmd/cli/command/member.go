@@ -25,6 +25,7 @@ func newMemberListCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
 		Use: "list", Short: "List the members of the cluster, with their node keys", Args: cobra.NoArgs,
+		Example: "  baton member list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var status api.Status
 			if err := admin.call(cmd.Context(), http.MethodGet, "/status", nil, &status); err != nil {
@@ -235,6 +236,8 @@ func newMemberAddCmd(p *Program) *cobra.Command {
 			"joins as a learner, and becomes a voter when it has caught up.\n\n"+
 			"For a member or an invited node --id is enough. A node that was removed, or that a recovery has left\n"+
 			"out, needs --key again. Take the key from that machine: a config file may have one that was revoked.")
+	cmd.Example = "  baton member add --id node4 --addr 10.0.0.4:7000 " +
+		"--key $(baton key show --key node4/keys/node.json)"
 	flagset.RequireString(cmd, &c.req.ID, "id", "id of the node")
 	cmd.Flags().StringVar(&c.req.Key, "key", "", "public key of the node, 64 hex digits (baton key show)")
 	cmd.Flags().StringVar(&c.req.Addr, "addr", "", "host:port of its gossip address")
@@ -267,6 +270,7 @@ func newMemberPromoteCmd(p *Program) *cobra.Command {
 	cmd := c.command(p, "promote --config FILE --id ID", "Make a learner a voter",
 		"promote makes a learner that has caught up a voter. The cluster promotes learners automatically, except\n"+
 			"those that left (baton member leave).")
+	cmd.Example = "  baton member promote --id node4"
 	flagset.RequireString(cmd, &c.req.ID, "id", "id of the learner")
 	return cmd
 }
@@ -278,6 +282,7 @@ func newMemberLeaveCmd(p *Program) *cobra.Command {
 			"node continues\n"+
 			"to follow, and may be stopped for any time without affecting the quorum. baton member promote makes it "+
 			"a voter again.")
+	cmd.Example = "  baton member leave"
 	cmd.Flags().BoolVar(&c.req.Force, "force", false,
 		"also if only one voter remains, or if others have not caught up")
 	return cmd
@@ -289,6 +294,7 @@ func newMemberRemoveCmd(p *Program) *cobra.Command {
 		"remove removes a voter or learner immediately, or withdraws an invitation. A leader transfers leadership\n"+
 			"first. The node cannot join again until `baton member add` names its key, not even with an empty data\n"+
 			"directory. The command fails if the remaining voters that are alive would be no majority.")
+	cmd.Example = "  baton member remove --id node4"
 	flagset.RequireString(cmd, &c.req.ID, "id", "id of the member")
 	cmd.Flags().BoolVar(&c.req.Force, "force", false,
 		"also if only one voter remains, if others have not caught up, or if the leader still fetches\nold blocks")
@@ -308,6 +314,7 @@ func newMemberLayoutCmd(p *Program) *cobra.Command {
 			"it prints the command for that. Copy DIR to /etc/baton on the new host, and delete it here.\n\n" +
 			"The peers in the new config are those of the newest configuration that the existing node has\n" +
 			"stored. That node may run or not.",
+		Example: "  baton member layout --id node4 --host 10.0.0.4 --out node4",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			res, err := p.writeNewNode(opts)
 			if err != nil {

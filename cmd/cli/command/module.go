@@ -25,7 +25,7 @@ type Module interface {
 	Name() string
 }
 
-// Commands is a [Module] with commands.
+// Commands is a [Module] with commands. The help lists them under [GroupModules], unless they have a GroupID.
 type Commands interface {
 	Commands(p *Program) []*cobra.Command
 }

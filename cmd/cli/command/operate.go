@@ -30,6 +30,7 @@ func newHistoryCmd(p *Program) *cobra.Command {
 			"that came, went, fell silent and returned, starts with their versions, pauses and recoveries. Each\n" +
 			"node keeps the newest 300 events of each kind in state_dir. Times are those of the nodes' clocks.\n" +
 			"The node of the config file need not run.",
+		Example: "  baton history --since 2h",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := p.Load(admin.config)
 			if err != nil {
@@ -94,6 +95,7 @@ func newCheckCmd(p *Program) *cobra.Command {
 		Long: "check asks all members, and succeeds if the chain goes on without the node ID: there is a leader,\n" +
 			"and a majority of the voters besides ID answers, has caught up and can store blocks. It changes\n" +
 			"nothing, so two operators who check at the same time may both get a yes.",
+		Example: "  baton check --stop node2 --wait 5m",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := admin.awaitSafe(cmd.Context(), wait, func(c *api.Cluster) error { return health.MayStop(c, id) })
 			if admin.asJSON && c != nil {
@@ -133,6 +135,7 @@ func newPauseCmd(p *Program) *cobra.Command {
 		Long: "pause keeps the members as they are during planned work: a silent voter keeps its vote, no node\n" +
 			"joins, and no learner is promoted automatically. Elections and the chain go on. The pause outlives\n" +
 			"restarts and changes of the leader, and ends by itself. A second pause replaces the first.",
+		Example: "  baton pause --for 2h",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if length < time.Second || length > api.MaxPause {
 				return fmt.Errorf("--for is %v: want 1s to %v", length, api.MaxPause)
@@ -149,8 +152,9 @@ func newResumeCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
 		Use: "resume", Short: "End a pause", Args: cobra.NoArgs,
-		Long: "resume ends a pause. A voter that has been silent for raftify.kick_after may lose its vote at once.",
-		RunE: func(cmd *cobra.Command, _ []string) error { return admin.setPause(cmd, 0) },
+		Long:    "resume ends a pause. A voter that has been silent for raftify.kick_after may lose its vote at once.",
+		Example: "  baton resume",
+		RunE:    func(cmd *cobra.Command, _ []string) error { return admin.setPause(cmd, 0) },
 	}
 	admin.add(cmd, p)
 	return cmd

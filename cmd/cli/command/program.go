@@ -18,7 +18,7 @@ import (
 )
 
 // Commander is implemented by an application that has commands of its own. A command with the name of a built-in one
-// replaces it.
+// replaces it. The help lists the others under [GroupApplications], or under the heading in their GroupID.
 type Commander interface{ Commands() []*cobra.Command }
 
 // Program is the program that the commands belong to. Make one with [New].

@@ -36,6 +36,7 @@ func newMemberRekeyCmd(p *Program) *cobra.Command {
 			"refuses the old one from then on. rekey replaces the key file and the node's entry in its config\n" +
 			"file, and restarts the node. The files of the other machines stay as they are. If the node does not\n" +
 			"find its cluster again, rekey puts the old key back. Run it again after an interruption.",
+		Example: "  baton member rekey",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			key, err := r.run(cmd.Context())
 			if err != nil {

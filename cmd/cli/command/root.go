@@ -45,6 +45,7 @@ func (p *Program) Execute(ctx context.Context, args []string, stdout, stderr io.
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
+	completeHelp(root)
 	return p.printError(stderr, root.ExecuteContext(ctx))
 }
 
@@ -73,43 +74,40 @@ func newRoot(p *Program) *cobra.Command {
 	docs := flagset.Group("docs", "Write the documentation for packages of baton", newDocsManCmd(p),
 		newDocsConfigCmd(p))
 	docs.Hidden = true
-	root.AddCommand(
-		newInitCmd(p), newRunCmd(p), docs, newStatusCmd(p), newReloadCmd(p),
-		newVersionCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p), newDoctorCmd(p),
-		newBootstrapCmd(p), newReinitCmd(p), newReplayCmd(p),
-		flagset.Group("config", "Check, read and change a config file", newConfigCheckCmd(p), newConfigGetCmd(p),
-			newConfigSetCmd(p)),
+	root.AddCommand(docs)
+	addTo(root, GroupFirstSteps, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p), newAccountCmd(p),
+		newVersionCmd(p),
 		flagset.Group("key", "Create, encrypt and replace keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p),
 			newKeyBackupCmd()),
+	)
+	addTo(root, GroupDailyWork, newStatusCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p),
+		newReloadCmd(p), newBackupCmd(p),
+		flagset.Group("config", "Check, read and change a config file", newConfigCheckCmd(p), newConfigGetCmd(p),
+			newConfigSetCmd(p)),
 		flagset.Group("token", "Create tokens for the API", newTokenIssueCmd()),
-		flagset.Group("message", "Keep faulty messages of the application out", newMessageDisableCmd(p),
-			newMessageEnableCmd(p)),
-		flagset.Group("debug", "Debug a running node", newDebugPprofCmd(p)),
-		newTxCmd(p), newAccountCmd(p), flagset.Group("client", "Write clients of the application",
-			newClientTypeScriptCmd(p)),
 		flagset.Group("block", "Show, verify, export and import blocks", newBlockShowCmd(p), newBlockVerifyCmd(p),
 			newBlockExportCmd(p), newBlockImportCmd(p)),
-		flagset.Group("proof", "Verify proofs of the state", newProofVerifyCmd(p)),
 		flagset.Group("leader", "Show or transfer leadership", newLeaderShowCmd(p), newLeaderTransferCmd(p)),
-		newRecoverCmd(p), newBackupCmd(p), newRestoreCmd(p), newUpgradeCmd(p),
 		flagset.Group("member", "List or change the members of the cluster", newMemberListCmd(p), newMemberLayoutCmd(p),
 			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p), newMemberRekeyCmd(p),
 			newMemberRemoveCmd(p), newMemberPromoteCmd(p), newMemberLeaveCmd(p)),
 	)
+	addTo(root, GroupBadDays, newDoctorCmd(p), newReinitCmd(p), newRecoverCmd(p), newRestoreCmd(p),
+		flagset.Group("message", "Keep faulty messages of the application out", newMessageDisableCmd(p),
+			newMessageEnableCmd(p)),
+		flagset.Group("debug", "Debug a running node", newDebugPprofCmd(p)),
+	)
+	addTo(root, GroupApplications, newUpgradeCmd(p), newReplayCmd(p),
+		flagset.Group("client", "Write clients of the application", newClientTypeScriptCmd(p)),
+		flagset.Group("proof", "Verify proofs of the state", newProofVerifyCmd(p)),
+	)
 	for _, m := range modulesWith[Commands](p) {
-		root.AddCommand(m.Commands(p)...)
+		addTo(root, GroupModules, m.Commands(p)...)
 	}
 	useName(root, p.Name)
 	if app, ok := p.Apps[0].(Commander); ok {
-		for _, own := range app.Commands() {
-			for _, cmd := range root.Commands() {
-				if cmd.Name() == own.Name() {
-					root.RemoveCommand(cmd)
-				}
-			}
-			root.AddCommand(own)
-		}
+		addTo(root, GroupApplications, app.Commands()...)
 	}
 	return root
 }
@@ -140,6 +138,7 @@ func newVersionCmd(p *Program) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use: "version", Short: "Print the version of this program", Args: cobra.NoArgs,
+		Example: "  baton version --json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			version := codeVersion(p.version)
 			result := map[string]string{

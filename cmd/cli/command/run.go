@@ -47,6 +47,7 @@ func newRunCmd(p *Program) *cobra.Command {
 			"API, without a vote and keys.\n\n" +
 			"The worker has the node's keys in memory. Without --allow-debugger it writes no core dump, and\n" +
 			"only root can attach a debugger.",
+		Example: "  baton run --config cluster/node1/config.json",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			stderr := cmd.ErrOrStderr()
 			if _, file := stderr.(*os.File); !file {

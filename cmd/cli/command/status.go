@@ -22,6 +22,7 @@ func newLeaderShowCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
 		Use: "show", Short: "Show the leader that this node knows", Args: cobra.NoArgs,
+		Example: "  baton leader show",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return admin.askLeader(cmd, http.MethodGet, "/leader", nil)
 		},
@@ -51,6 +52,7 @@ func newLeaderTransferCmd(p *Program) *cobra.Command {
 		Use: "transfer [--to ID]", Short: "Transfer leadership to another node", Args: cobra.NoArgs,
 		Long: "transfer makes another node that has all blocks the leader, without waiting for an election\n" +
 			"timeout. Without --to the leader chooses the node. The command fails if there is no such node.",
+		Example: "  baton leader transfer --to node2",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return admin.askLeader(cmd, http.MethodPost, "/leader/transfer", api.TransferRequest{To: to})
 		},

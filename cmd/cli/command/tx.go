@@ -367,7 +367,8 @@ func newTxTransferCmd(p *Program) *cobra.Command {
 		Short: "Transfer an amount from the key's account",
 		Long: "transfer transfers an amount of an asset from the account of --key.\n" +
 			TxLong,
-		Args: cobra.NoArgs,
+		Args:    cobra.NoArgs,
+		Example: "  baton tx transfer --api http://127.0.0.1:7002 --key me.json --to $ACCOUNT --amount 5",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			receiver, err := tx.Receiver(cmd.Context(), to)
 			if err != nil {

@@ -29,6 +29,7 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 		Long: "cosign shows each field of the transaction in a file of --save on stderr, and asks before it\n" +
 			"adds a signature to that file. It needs no connection. With --api it sends the transaction\n" +
 			"instead. A dry run sends no signature, and does not ask.",
+		Example: "  baton tx cosign payment.json --api http://127.0.0.1:7002 --key second.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var req api.TxRequest
 			key, err := p.LoadAccountKey(tx.Key)

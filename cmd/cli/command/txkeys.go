@@ -65,11 +65,14 @@ func newTxKeyCmd(p *Program, typ, name, short, long string) *cobra.Command {
 	cmd.Flags().IntVar(&m.Threshold, "threshold", 0, "how many keys must sign from now on (default: as before)")
 	cmd.Flags().BoolVar(&force, "force", false, "also if the keys that sign now cannot act for the account afterwards")
 	required, use := "threshold", " --threshold N"
+	example := "--threshold 2 --cosigner second.json"
 	if typ != chain.SetThreshold {
+		example = "--public-key $PUBLIC_KEY"
 		required, use = "public-key", " --public-key PUBKEYHEX [--threshold N]"
 		cmd.Flags().StringVar(&key, required, "", "public key, 64 hex digits (required)")
 	}
 	cmd.Use += use
+	cmd.Example = "  baton tx " + name + " --api http://127.0.0.1:7002 --key me.json " + example
 	cobra.CheckErr(cmd.MarkFlagRequired(required))
 	return cmd
 }

@@ -31,6 +31,7 @@ func newBlockShowCmd(p *Program) *cobra.Command {
 		Use: "show HEIGHT|latest [--config FILE | --api URL]", Short: "Show a final block", Args: cobra.ExactArgs(1),
 		Long: "show prints a block and verifies its hash. With --config or --genesis it also verifies the\n" +
 			"signature by the processor key of its height, and that the block is of that file's chain.",
+		Example: "  baton block show latest --api http://127.0.0.1:7002",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			height, err := parseHeight(args[0])
 			if err != nil {
@@ -156,7 +157,8 @@ func newBlockVerifyCmd(p *Program) *cobra.Command {
 			"promised position and all nodes of the stored states. With --execute it also executes all\n" +
 			"committed blocks again in memory, with this program's application. If the first blocks are\n" +
 			"pruned, it starts at the oldest stored state. The node must be stopped.",
-		Args: cobra.NoArgs,
+		Args:    cobra.NoArgs,
+		Example: "  baton block verify --config cluster/node1/config.json --execute",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			dataDir, g, err := directory.open()
 			if err != nil {

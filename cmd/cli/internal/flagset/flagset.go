@@ -10,14 +10,19 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Group returns a command that only has subcommands. Without a valid subcommand it returns an error.
+// Group returns a command that only has subcommands, and shows their examples. Without a valid subcommand it returns an
+// error.
 func Group(use, short string, subs ...*cobra.Command) *cobra.Command {
 	names := make([]string, len(subs))
+	var examples []string
 	for i, sub := range subs {
 		names[i] = sub.Name()
+		if sub.Example != "" {
+			examples = append(examples, sub.Example)
+		}
 	}
 	g := &cobra.Command{
-		Use: use, Short: short,
+		Use: use, Short: short, Example: strings.Join(examples, "\n"),
 		// With a command that this program lacks, its flags are not the problem.
 		FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true},
 		RunE: func(cmd *cobra.Command, args []string) error {
