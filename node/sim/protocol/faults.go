@@ -68,7 +68,6 @@ func (s *sim) nemesis(end time.Duration) {
 		return
 	}
 	f := s.set.faults[s.rng.IntN(len(s.set.faults))]
-	s.drawn[faultNames[f]]++
 	s.apply(f)
 	s.After(s.jitter(s.set.every), func() { s.nemesis(end) })
 }

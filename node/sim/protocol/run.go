@@ -51,7 +51,6 @@ type Result struct {
 	Height       uint64
 	// Recovery is the time from the heal to the next commit.
 	Recovery time.Duration
-	Faults   map[string]int // number of injected faults by name
 	Branches map[string]int // number of times that each named branch was reached
 }
 
@@ -79,7 +78,7 @@ func Run(seed uint64, opt Options) Result {
 	return Result{
 		Seed: seed, Violation: s.violation(), VirtualTime: s.Now(), Events: int(s.Steps),
 		Acknowledged: s.acked, Height: uint64(s.decided()), Recovery: took,
-		Faults: s.drawn, Branches: s.Count,
+		Branches: s.Count,
 	}
 }
 

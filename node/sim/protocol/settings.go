@@ -65,11 +65,6 @@ func (s *sim) draw() {
 			s.set.faults = append(s.set.faults, f)
 		}
 	}
-	s.drawn["nodes"] += s.set.nodes
-	s.drawn["lossy"] += btoi(s.set.loss > 0)
-	s.drawn["repeating"] += btoi(s.set.dup > 0)
-	s.drawn["late packets"] += btoi(s.set.spike > 0)
-	s.drawn["drifting clocks"] += btoi(s.set.drift)
 	s.drawFeatures()
 }
 
@@ -77,37 +72,36 @@ func (s *sim) draw() {
 func (s *sim) drawFeatures() {
 	r := s.rng
 	set := &s.set
-	has := func(name string, share float64, faults ...fault) bool {
+	has := func(share float64, faults ...fault) bool {
 		if !r.Chance(share) {
 			return false
 		}
-		s.drawn[name]++
 		set.faults = append(set.faults, faults...)
 		return true
 	}
-	if has("members change", 0.4, faultWipe, faultMember, faultMember, faultHide) {
+	if has(0.4, faultWipe, faultMember, faultMember, faultHide) { // members change
 		set.voters = set.nodes
 		set.nodes += r.IntN(3)
 		set.members = &core.Membership{MaxVoters: 3 + r.IntN(3)}
 		if r.Chance(0.5) {
 			set.members.DemoteAfter = time.Duration(4+r.IntN(8)) * s.tm.MinElection
 		}
-		set.restore = has("restored disk", 0.5)
+		set.restore = has(0.5) // restored disk
 	}
-	has("supervisors", 1.0/3, faultKill, faultNotice)
-	has("disks that rot", 0.25, faultRot, faultRot)
-	if has("short leases", 1.0/3, faultRefused) {
+	has(1.0/3, faultKill, faultNotice) // supervisors
+	has(0.25, faultRot, faultRot)      // disks that rot
+	if has(1.0/3, faultRefused) {      // short leases
 		set.refusals = true
 		s.tm.Lease = r.Between(3*s.tm.Heartbeat, s.tm.MinElection)
 	}
-	if has("snapshots", 1.0/3, faultPrune, faultPrune, faultSnapshot) {
+	if has(1.0/3, faultPrune, faultPrune, faultSnapshot) { // snapshots
 		set.snapshotTime = []time.Duration{5 * ms, 50 * ms, 300 * ms}[r.IntN(3)]
 	}
-	set.fitness = has("fitness changes", 1.0/3, faultFitness, faultFitness)
-	if set.spike > 0 && has("very late packets", 1.0/3) {
+	set.fitness = has(1.0/3, faultFitness, faultFitness) // fitness changes
+	if set.spike > 0 && has(1.0/3) {                     // very late packets
 		set.late = 40
 	}
-	if has("versions", 0.25, faultProgram, faultProgram, faultProgram) {
+	if has(0.25, faultProgram, faultProgram, faultProgram) { // versions
 		set.program = oldProgram
 		s.switchAt = set.chaos / 4 * time.Duration(r.IntN(4))
 	}

@@ -30,17 +30,16 @@ type sim struct {
 	led         *ledger
 	chk         *Checker
 	clients     []*client
-	acked       int            // number of acknowledged transactions
-	drawn       map[string]int // injected faults by name
-	damagedNode *node          // the only node whose executor may be damaged
-	switchAt    time.Duration  // true time from which the chain switches to the second version; 0 means never
-	serving     []*node        // nodes that receive client requests; nil means all
+	acked       int           // number of acknowledged transactions
+	damagedNode *node         // the only node whose executor may be damaged
+	switchAt    time.Duration // true time from which the chain switches to the second version; 0 means never
+	serving     []*node       // nodes that receive client requests; nil means all
 }
 
 func newSim(seed uint64, opt Options) *sim {
 	return &sim{
 		seed: seed, opt: opt, tm: core.DefaultTiming(1), rng: raftifytest.NewRand(^seed),
-		byID: map[core.NodeID]*node{}, led: newLedger(), drawn: map[string]int{},
+		byID: map[core.NodeID]*node{}, led: newLedger(),
 	}
 }
 

@@ -11,10 +11,7 @@ import (
 	"time"
 )
 
-var (
-	flagSeeds   = flag.String("seeds", "", "seeds to simulate, FROM-TO; one seed with -v prints its trace")
-	flagSummary = flag.String("summary", "", "file to write a summary of the run to")
-)
+var flagSeeds = flag.String("seeds", "", "seeds to simulate, FROM-TO; one seed with -v prints its trace")
 
 func seedRange(t *testing.T) (from, to uint64) {
 	t.Helper()
@@ -51,7 +48,7 @@ func TestSimulation(t *testing.T) {
 		opt.Panic = true
 	}
 	begun := time.Now()
-	sum := newSummary(from, to)
+	sum := &summary{branches: map[string]int{}}
 	next := make(chan uint64)
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -80,11 +77,6 @@ func TestSimulation(t *testing.T) {
 	if to-from+1 >= 1000 {
 		for _, b := range sum.missing() {
 			t.Errorf("branch never reached over %d seeds: %s", to-from+1, b)
-		}
-	}
-	if *flagSummary != "" {
-		if err := os.WriteFile(*flagSummary, []byte(sum.text(t.Context())), 0o644); err != nil {
-			t.Fatal(err)
 		}
 	}
 }

@@ -1,33 +1,21 @@
 package protocol
 
 import (
-	"context"
 	"fmt"
-	"maps"
-	"os/exec"
-	"runtime"
-	"slices"
-	"strings"
 	"time"
 )
 
 // summary collects the results of many runs.
 type summary struct {
-	from, to   uint64
 	elapsed    time.Duration
 	virtual    time.Duration
 	events     int
 	acked      int
-	drawn      map[string]int
 	branches   map[string]int
 	height     uint64
 	longest    time.Duration
 	violations []string
 	runs       int
-}
-
-func newSummary(from, to uint64) *summary {
-	return &summary{from: from, to: to, drawn: map[string]int{}, branches: map[string]int{}}
 }
 
 func (s *summary) add(r Result) {
@@ -37,9 +25,6 @@ func (s *summary) add(r Result) {
 	s.longest = max(s.longest, r.Recovery)
 	s.events += r.Events
 	s.acked += r.Acknowledged
-	for name, n := range r.Faults {
-		s.drawn[name] += n
-	}
 	for name, n := range r.Branches {
 		s.branches[name] += n
 	}
@@ -85,37 +70,4 @@ func (s *summary) missing() []string {
 		}
 	}
 	return out
-}
-
-func (s *summary) text(ctx context.Context) string {
-	var b strings.Builder
-	commit, err := exec.CommandContext(ctx, "git", "rev-parse", "HEAD").Output()
-	if err != nil {
-		commit = []byte("unknown")
-	}
-	fmt.Fprintf(&b, "# Summary of a simulation run\n\nWritten by the test itself; do not edit.\n\n")
-	fmt.Fprintf(&b,
-		"- command: `go test ./node/sim/protocol -run TestSimulation -seeds %d-%d -summary testdata/SUMMARY.md`\n",
-		s.from,
-		s.to)
-	fmt.Fprintf(&b, "- commit: %s\n- %s %s/%s\n", strings.TrimSpace(string(commit)), runtime.Version(), runtime.GOOS,
-		runtime.GOARCH)
-	fmt.Fprintf(&b, "- %s\n", s.line())
-	table := func(title string, rows map[string]int) {
-		fmt.Fprintf(&b, "\n## %s\n\n| what | times |\n|---|---|\n", title)
-		for _, k := range slices.Sorted(maps.Keys(rows)) {
-			fmt.Fprintf(&b, "| %s | %d |\n", k, rows[k])
-		}
-	}
-	table("Faults drawn", s.drawn)
-	table("Branches reached", s.branches)
-	fmt.Fprintf(&b, "\n## Violations\n\n")
-	if len(s.violations) == 0 {
-		b.WriteString("None.\n")
-	}
-	slices.Sort(s.violations)
-	for _, v := range s.violations {
-		fmt.Fprintf(&b, "- %s\n", v)
-	}
-	return b.String()
 }
