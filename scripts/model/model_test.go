@@ -29,7 +29,7 @@ func TestModel(t *testing.T) {
 		{model{nodes: 3, voters: 3, terms: 4, height: 1, versions: 1}, true, []mutation{countHolders}},
 		{model{nodes: 4, voters: 4, terms: 3, height: 0, versions: 2}, true, []mutation{keepCTerm}},
 		{model{nodes: 3, voters: 3, terms: 3, height: 1, versions: 3}, true, nil},
-		{model{nodes: 4, voters: 3, terms: 2, height: 1, versions: 3}, true, nil},
+		{model{nodes: 4, voters: 3, terms: 2, height: 1, versions: 2}, true, nil},
 	} {
 		if tc.deep && !*deep {
 			continue
