@@ -67,7 +67,7 @@ ROUNDS ?= 3
 flake: gotest ## find tests that fail by chance: PKG in random order beside busy loops (ROUNDS, SEED, TESTFLAGS)
 	@ROUNDS='$(ROUNDS)' SEED='$(SEED)' scripts/flake.sh $(GOTEST) -short $(TESTFLAGS) $(PKG)
 
-PART ?= guides deb s3 evm validator browser systems chaos fuzz long-race
+PART ?= records guides deb s3 evm validator browser systems chaos fuzz long-race
 test-release: ## all tests that .ci/run leaves out, as root; PART=guides runs one part (.github/CONTRIBUTING.md)
 	@scripts/parts.sh $(addprefix part-,$(PART))
 
@@ -128,7 +128,7 @@ sim: ## other seeds of the simulators (SEEDS=FROM-TO; SIMFLAGS='-for 60s -log')
 	BATON_SIM_SEEDS='$(SEEDS)' $(GO) test -count=1 -timeout 0 -run '^TestSimulation$$' -v ./node/sim/protocol
 
 LONG ?= 10m
-sim-long: ## continue the records in testdata/long.json of all simulators (LONG=10m for each)
+sim-long: ## record runs of all simulators, from a clean commit; a changed core begins new records (LONG=10m for each)
 	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./raftify/raftifytest -long $(LONG)
 	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./node/sim/protocol -long $(LONG)
 	$(NODESIM) -run '^TestLong$$' -for 35s -long $(LONG)
@@ -216,6 +216,9 @@ part-short-chaos:
 	$(MAKE) chaos CHAOS=scripts/chaos/run.sh DURATION=3m CHAOSFLAGS=--short
 
 # The parts of test-release. Their tests build programs whose sources the test cache does not watch, hence -count=1.
+
+part-records: gotest
+	@$(GOTEST) -count=1 -run Records ./scripts/doctest -records
 
 part-guides: gotest
 	@scripts/setup.sh lab

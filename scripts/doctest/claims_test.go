@@ -1,13 +1,17 @@
 package doctest
 
 import (
-	"encoding/json"
+	"flag"
 	"fmt"
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/baton-ha/baton/raftify/raftifytest/long"
 )
 
 // mustHaveFigures requires that one paragraph or table row of a document has the figures in the given order. The words
@@ -53,28 +57,29 @@ func TestReadmeFigures(t *testing.T) {
 	}
 	mustHaveFigures(t, readme, "all rules, and those with a mutation test", thousands(rules), thousands(negative))
 
-	var record struct {
-		Seeds      int
-		Seconds    float64 `json:"simulated_seconds"`
-		Violations []json.RawMessage
+	var runs, seconds, violations int
+	for _, file := range []string{"node/sim/testdata/long.json", "node/sim/testdata/operator.json"} {
+		record, err := long.Load(filepath.Join(repository, file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		runs += int(record.Seeds)
+		seconds += int(record.SimulatedSeconds)
+		violations += len(record.Violations)
 	}
-	if err := json.Unmarshal([]byte(read(t, "node/sim/testdata/long.json")), &record); err != nil {
-		t.Fatal(err)
-	}
-	mustHaveFigures(t, readme, "the simulator's runs, hours and violations",
-		thousands(record.Seeds), thousands(int(record.Seconds/3600)), thousands(len(record.Violations)))
+	mustHaveFigures(t, readme, "the simulator's runs, minutes and violations",
+		thousands(runs), thousands(seconds/60), thousands(violations))
 
 	measured := func(pattern string) []string { return findAll(t, "node/docs/PERFORMANCE.md", pattern)[0][1:] }
-	for _, row := range []string{"the leader's process is killed", "all processes of the leader are killed"} {
-		mustHaveFigures(t, readme, row, measured(`\| `+row+` \| (\S+) ms \| (\S+) ms`)...)
+	failover := `(?m)^(\|.*?)` + strings.Repeat(` \| (\S+) ms \(\S+\)`, 3)
+	for _, row := range findAll(t, "node/docs/PERFORMANCE.md", failover) {
+		if want := row[1] + " | " + strings.Join(row[2:], " ms | "); !strings.Contains(read(t, readme), want+" ms") {
+			t.Errorf("%s lacks the row %s ms", readme, want)
+		}
 	}
-	mustHaveFigures(t, readme, "etcd's election timeout", measured(`timeout\sof\s(\d+)\sms`)...)
-	mustHaveFigures(t, readme, "the election timeout", measured(`timeout\s\((\d+) ms`)...)
-	many := measured(`\| 512 \| x(\S+) \((\S+)\)`)
-	mustHaveFigures(t, readme, "the throughput of 512 clients", many[1], many[0])
-	one := measured(`\| 1 \|[^|]*\| x(\S+) \((\S+) ms\)`)
-	mustHaveFigures(t, readme, "the latency of one client", one[1], one[0])
-	mustHaveFigures(t, readme, "the throughput beside CometBFT", measured(`(\S+)\stimes the throughput of CometBFT`)...)
+	mustHaveFigures(t, readme, "the election timeout", measured(`timeout\sof\s(\d+)\sms`)...)
+	mustHaveFigures(t, readme, "the throughput beside CometBFT",
+		measured(`\| (512) \| baton \| (\S+) .*\n.*\n\| \| CometBFT \| (\S+) `)...)
 	mustHaveFigures(t, readme, "the latency beside CometBFT",
 		measured(`\| 1 \| baton \|[^|]*\| (\S+) ms.*\n.*\n\| \| CometBFT \|[^|]*\| (\S+) ms`)...)
 	mustHaveFigures(t, "node/docs/OPERATING.md", "the bytes of a block", measured(`(\d+)\sbytes\sa\sblock`)...)
@@ -133,6 +138,31 @@ func TestRedRecordsHaveTheirCause(t *testing.T) {
 	} {
 		if unexplained(record) != want {
 			t.Errorf("unexplained(%q) is %t", record, !want)
+		}
+	}
+}
+
+var records = flag.Bool("records", false, "require records of the present core (make test-release PART=records)")
+
+// New records take two hours. So a change of the core may land without them, but is not released without them.
+func TestRecordsAreOfThisCore(t *testing.T) {
+	if !*records {
+		return
+	}
+	core, err := long.CoreHash(repository)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, link := range findAll(t, "node/docs/SAFETY.md", `\[record\]\((.*?)\)`) {
+		file := filepath.Join("node/docs", link[1])
+		if recorded := findAll(t, file, `\bcore"?: "?(\w+)`)[0][1]; recorded != core {
+			t.Errorf("%s is of the core %s, not of %s: SAFETY.md has the command that repeats it", file, recorded, core)
+		}
+		for _, commit := range findAll(t, file, `(?:"commit": "|- commit: )(\w+)`) {
+			git := exec.CommandContext(t.Context(), "git", "merge-base", "--is-ancestor", commit[1], "HEAD")
+			if err := git.Run(); err != nil {
+				t.Errorf("%s names the commit %s, which is not in the history: %v", file, commit[1], err)
+			}
 		}
 	}
 }
