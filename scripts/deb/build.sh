@@ -32,13 +32,15 @@ export SOURCE_DATE_EPOCH
 version=${VERSION:-$(git -C "$main" describe --tags --always --dirty --abbrev=12)}
 case $version in
 v[0-9]* | [0-9]*.*) deb_version=${version#v} ;;
-*) deb_version=0~$(date -d "@$SOURCE_DATE_EPOCH" +%Y%m%d).$version ;;
+*) deb_version=0~$(date -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).$version ;;
 esac
+deb_version=${deb_version/-rc/\~rc} # a candidate sorts before its release
 deb_version=${deb_version//-/+}
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 usr=$stage/usr
 doc=share/doc/$name
+sources=https://github.com/baton-ha/baton/blob/main # for links to files that are not in the package
 umask 022
 
 # go_for ARCH ARGS... runs go in the main package. The flags are those of the Makefile, so the tests have run this code.
@@ -82,10 +84,15 @@ stage_node() {
 	for file in node/docs/*.md; do # the program's README.md replaces their index
 		put_renamed 644 "$file" "$doc/${file##*/}"
 	done
+	sed -i "s|](\.\./\.\./|]($sources/|g; s|](\.\./|]($sources/node/|g" "$usr/$doc"/*.md
 	module=$(go_for "$arch" list -f '{{.Module.Dir}}' .)
 	for file in README.md:README.md LICENSE:copyright CHANGELOG.md:changelog; do
 		[ ! -e "$module/${file%:*}" ] || put 644 "$module/${file%:*}" "$doc/${file#*:}"
 	done
+	if [ "$name" = baton ]; then # the guides are beside the README here
+		sed -Ei "s|\]\(([^:)#][^:)]*)\)|]($sources/\1)|g; s|$sources/node/docs/||g" "$usr/$doc/README.md"
+		put 644 node/docs/failover.png "$doc/failover.png"
+	fi
 
 	program=$usr/bin/$name
 	host=$("$go" env GOHOSTARCH)

@@ -99,7 +99,7 @@ func balancesText(h block.Height, balances map[string]string) string {
 func newAccountHistoryCmd(p *Program) *cobra.Command {
 	var before, after string
 	var limit int
-	cmd := accountCmd(p, "history", "List the transactions of an account",
+	cmd := accountCmd(p, "history", "List the transactions of an account (needs an indexer)",
 		"history lists the transactions that an account has signed, or whose events name it, with their\n"+
 			"effect on its balances. The newest one comes first, with --after the oldest one. It needs an\n"+
 			"indexer, or a node that knows one.",

@@ -51,7 +51,8 @@ func newStatusCmd(p *Program) *cobra.Command {
 			"A star marks the leader. LAG is the number of blocks that a node is behind the leader, HEARD the\n" +
 			"age of its last report, and RTT the round trip of that report.\n\n" +
 			"The exit status is 0 if all is well, 1 if the chain works and something needs attention, and 2\n" +
-			"if transactions do not become final or no node answers.",
+			"if transactions do not become final or no node answers. A wrong flag or config gives no verdict,\n" +
+			"and the exit status 1 as with all commands.",
 		Example: "  baton status --wait 2m\n  baton status --api http://127.0.0.1:7002",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, c, done, err := flags.Open(cmd.Context())

@@ -211,7 +211,7 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 		Use: "verify --from ARCHIVE --key FILE", Short: "Check that an archive can be restored", Args: cobra.NoArgs,
 		Long: "verify decrypts an archive, verifies and executes its blocks, and checks that its processor key\n" +
 			"has signed the last one. It needs no node, but room for the chain in $TMPDIR.\n\n" + archiveHelp,
-		Example: "  baton backup verify --from /mnt/backup --key backup.key",
+		Example: "  baton backup verify --from /mnt/backup/mychain --key backup.key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			a, err := f.open(cmd)
 			if err != nil {

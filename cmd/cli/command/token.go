@@ -20,9 +20,10 @@ func newTokenIssueCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "issue --name NAME --scopes LIST [--out FILE]",
 		Short: "Create a token for the API", Args: cobra.NoArgs,
-		Long: "issue creates a bearer token and prints its line for the file api.auth, which has only the hash.\n" +
+		Long: "issue creates a bearer token and prints its line for the file of tokens, which has only the hash.\n" +
 			"With --out it writes the token to a new file of mode 0600. Without --out it prints the token, too.\n" +
-			"Add the line to that file on each node, and reload the node. Remove the line to revoke the token.\n\n" +
+			"Add the line to that file on each node, and reload the node. Remove the line to revoke the token.\n" +
+			"The API is open to all until the config names that file: `baton config set api.auth tokens`.\n\n" +
 			"submit permits to send transactions, read to read all blocks and accounts, and monitor to read the\n" +
 			"metrics and the state of the members. `baton tx` needs submit and read, a replica all three.",
 		Example: "  baton token issue --name shop --scopes submit,read --out shop.token >> /etc/baton/tokens",
