@@ -16,6 +16,7 @@ const (
 	changeTwoVoters    mutation = "R14: two voters change at once"
 	changeWithoutCfg   mutation = "R14: a change needs no majority with the configuration"
 	changeWithoutChain mutation = "R14: a change needs no majority with the committed blocks"
+	adoptAndCampaign   mutation = "R15: adopting neither closes the vote nor ends a candidacy"
 )
 
 // model has the bounds of a search.
@@ -217,6 +218,10 @@ func (m *model) adopt(s *state, i, arg int) bool {
 		return false
 	}
 	n.cfg = cfg
+	if m.mutation == adoptAndCampaign {
+		n.raiseTerm(cfg.cterm)
+		return true
+	}
 	n.volatile = volatile{}
 	n.follow(cfg.cterm)
 	return true
