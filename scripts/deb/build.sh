@@ -23,6 +23,7 @@ if [[ $name == baton || $name == baton-validator ]]; then
 	HOMEPAGE=https://github.com/baton-ha/baton LICENSE=Apache-2.0
 fi
 maintainer=${MAINTAINER:-$(git -C "$main" config user.name) <$(git -C "$main" config user.email)>}
+maintainer=$(printf %s "$maintainer" | sed 's/[&|\]/\\&/g') # for sed below
 go=${GO:-go}
 arch=$("$go" env GOARCH)
 unset GOOS GOARCH GOFLAGS # the tools run on this machine

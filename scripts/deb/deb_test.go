@@ -98,7 +98,7 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 	requireTools(t, "dpkg-deb")
 	dir := t.TempDir()
 	output(t, "dpkg-deb", "--raw-extract",
-		build(t, "v1.0.0", "NAME=shop", "MAIN=../../cmd/example", "MAINTAINER=Ann <ann@example.com>"), dir)
+		build(t, "v1.0.0", "NAME=shop", "MAIN=../../cmd/example", "MAINTAINER=Ann & Bob <ann@example.com>"), dir)
 	for file, want := range map[string]string{
 		"usr/lib/systemd/system/shop.service":        "ExecStart=/usr/bin/shop run --config /etc/shop/config.json",
 		"usr/lib/systemd/system/shop@.service":       "--create shop.conf",
@@ -122,5 +122,6 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 	if got := output(t, filepath.Join(dir, "usr/bin/shop"), "version"); !strings.HasPrefix(got, "shop v1.0.0 ") {
 		t.Errorf("version: %s", got)
 	}
+	mustHave(t, string(read(t, filepath.Join(dir, "DEBIAN/control"))), "Maintainer: Ann & Bob <")
 	read(t, filepath.Join(dir, "usr/share/man/man1/shop-tx-offer.1.gz"))
 }

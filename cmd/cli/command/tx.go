@@ -60,7 +60,8 @@ func newMessageCmd(p *Program, name string, m chain.MessageType) *cobra.Command 
 	flags := map[string]*pflag.Flag{} // by field
 	cmd := &cobra.Command{
 		Use: name, Short: "Send a message of type " + m.Name, Args: cobra.NoArgs,
-		Long: fmt.Sprintf("%s signs and sends a transaction with one message of type %s.\n%s", name, m.Name, TxLong),
+		Long:    fmt.Sprintf("%s signs and sends a transaction with one message of type %s.\n%s", name, m.Name, TxLong),
+		Example: "  baton tx " + name + " --api http://127.0.0.1:7002 --key me.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			text, err := encodeMessage(m, flags)
 			if err != nil {
@@ -77,6 +78,7 @@ func newMessageCmd(p *Program, name string, m chain.MessageType) *cobra.Command 
 		flags[field.Name] = flag
 		if isRequired(field) {
 			flag.Usage += " (required)"
+			cmd.Example += " " + fieldUsage(field, flag)
 			cobra.CheckErr(cmd.MarkFlagRequired(flag.Name))
 		}
 		use = append(use, fieldUsage(field, flag))
@@ -342,7 +344,7 @@ func newTxSendCmd(p *Program) *cobra.Command {
 		Short: "Send any message from the key's account",
 		Long: "send signs and sends a transaction with one message, a JSON object with a type.\n" +
 			TxLong,
-		Example: `  baton tx send --api http://127.0.0.1:7002 --key me.json --message '{"type":"transfer",...}'`,
+		Example: `  baton tx send --api http://127.0.0.1:7002 --key me.json --message '{"type":"TYPE",...}'`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var message map[string]json.RawMessage

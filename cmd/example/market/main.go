@@ -123,6 +123,7 @@ func addBridge(ctx context.Context, cluster *launch.Cluster, self, dir string) e
 		return err
 	}
 	key := filepath.Join(dir, "wallet.json")
-	fmt.Printf("For an Ethereum wallet: chain %d is at %s, and the key in %s has Ether.\n", devchain.ChainID, rpc, key)
+	fmt.Printf("Optional, for an Ethereum wallet: chain %d is at %s, and the key in %s has Ether.\n",
+		devchain.ChainID, rpc, key)
 	return config.WriteSecretFile(key, config.EncodeWalletKey(devchain.Key(1)))
 }

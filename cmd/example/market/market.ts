@@ -51,6 +51,7 @@ function showOffers(offers: Listing[]) {
   const [cheapest] = offers;
   buy.disabled = !cheapest;
   buy.textContent = cheapest ? `Buy 1 gold at ${cheapest.price}` : 'Sold out';
+  if (cheapest?.seller === me.account) buy.textContent += ' from yourself';
   buy.onclick = () => send(me.tx.buy({ asset, count: 1, limit: cheapest.price }));
 }
 

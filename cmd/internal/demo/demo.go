@@ -51,8 +51,8 @@ func DefaultOptions(program config.Program, app chain.App) Options {
 func (o Options) Validate() error {
 	var p settings.Problems
 	if !slices.Contains(o.App.MessageTypes(), "transfer") {
-		p = append(p, fmt.Errorf("the demo sends payments, but the application %s has no message type transfer",
-			o.App.Name()))
+		p = append(p, fmt.Errorf("the demo sends payments, but the application %s has no message type transfer: "+
+			"add chain.Transfers() to its handlers", o.App.Name()))
 	}
 	if o.Nodes != 3 && o.Nodes != 5 {
 		p.Add("--nodes", o.Nodes, "3 or 5, so that a majority survives the leader")
