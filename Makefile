@@ -170,7 +170,7 @@ bench-upgrade: build ## time without service at a switch of the application's ve
 	bin/baton demo --upgrade=20 --clients 64 $(BENCHFLAGS)
 
 bench-validator: ## time to a signature, compared with etcd, horcrux and a file (BATON_BENCH_DIR: the disk to measure)
-	$(GO) -C cmd/validator test -timeout 60m -count=1 -v -run '^TestSpeed$$' ./testnet -votes 300 $(BENCHFLAGS)
+	$(GO) -C cmd/validator test -timeout 60m -count=1 -v -run '^TestSpeed' ./testnet -votes 300 $(BENCHFLAGS)
 
 ##@ Generated files
 

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cometbft/cometbft/types"
+
 	"github.com/baton-ha/baton/cmd/validator/signstate"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -20,6 +22,10 @@ const (
 	rpcTime      = 5 * time.Second
 	rpcPoll      = 200 * time.Millisecond
 	maxRPCAnswer = 32 << 20
+	// maxRPCPart limits a commit, and the evidence of a block. Both grow when they are decoded.
+	maxRPCPart = 4 << 20
+	// maxLag is how many heights a node that follows the chain may be behind.
+	maxLag = 20
 	// maxCommits is how many commits are searched for a signature. An older file is refused anyway (M10).
 	maxCommits = 1000
 	// settleBlocks is the number of blocks in which votes of a stopped signer may still arrive. The same number of
@@ -42,6 +48,7 @@ type chainReader struct {
 	chain   string
 	address string // of the validator, in hex
 	urls    []string
+	tips    []tip // of the last look
 	dropped error // why nodes were taken out of urls, or nil
 }
 
@@ -108,6 +115,12 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 		return nil, fmt.Errorf("--halted needs an answer from every node, because one may have the only copy of a "+
 			"vote, or see new blocks. Start it, or take it out of --rpc and the config if it is lost: %w", r.dropped)
 	}
+	for _, t := range r.tips {
+		if t.blockTime.After(start) && last.now.Height-t.now.Height > maxLag {
+			return nil, fmt.Errorf("one RPC is false: %s is at height %d, and %s has new blocks at %d. Leave it out",
+				last.url, last.now.Height, t.url, t.block)
+		}
+	}
 	if from < 0 || from > first.block {
 		from = first.block
 	}
@@ -125,6 +138,7 @@ func (r *chainReader) look(ctx context.Context) (tip, error) {
 	var vote signstate.Place
 	var answered []string
 	var errs []error
+	r.tips = nil
 	for _, url := range r.urls {
 		t, err := r.tipOf(ctx, url)
 		if errors.Is(err, errOtherChain) {
@@ -135,6 +149,7 @@ func (r *chainReader) look(ctx context.Context) (tip, error) {
 			continue
 		}
 		answered = append(answered, url)
+		r.tips = append(r.tips, t)
 		vote = signstate.Later(vote, t.vote)
 		if t.now.Compare(best.now) >= 0 {
 			best = t
@@ -152,23 +167,35 @@ func (r *chainReader) look(ctx context.Context) (tip, error) {
 // votePattern matches a vote in /consensus_state: the beginning of the address, height, round and kind.
 var votePattern = regexp.MustCompile(`Vote\{\d+:([0-9A-F]{12}) (\d+)/(\d+)/\w+\((Prevote|Precommit)\)`)
 
-func (r *chainReader) tipOf(ctx context.Context, url string) (tip, error) {
+// syncInfo describes the blocks of a node. Its heights are zero before the first block.
+type syncInfo struct {
+	Earliest     int64     `json:"earliest_block_height,string"`
+	EarliestTime time.Time `json:"earliest_block_time"`
+	Height       int64     `json:"latest_block_height,string"`
+	Time         time.Time `json:"latest_block_time"`
+	CatchingUp   bool      `json:"catching_up"`
+}
+
+// readSync returns errOtherChain for a node with another chain id.
+func readSync(ctx context.Context, url, chain string) (syncInfo, error) {
 	var status struct {
 		Node struct{ Network string } `json:"node_info"`
-		Sync struct {
-			Earliest   int64     `json:"earliest_block_height,string"`
-			Height     int64     `json:"latest_block_height,string"`
-			Time       time.Time `json:"latest_block_time"`
-			CatchingUp bool      `json:"catching_up"`
-		} `json:"sync_info"`
+		Sync syncInfo                 `json:"sync_info"`
 	}
-	switch err := callRPC(ctx, url, "status", &status); {
-	case err != nil:
+	err := callRPC(ctx, url, "status", &status)
+	if err == nil && status.Node.Network != chain {
+		err = fmt.Errorf("%w: %s has the chain %.60q, not %q", errOtherChain, url, status.Node.Network, chain)
+	}
+	return status.Sync, err
+}
+
+func (r *chainReader) tipOf(ctx context.Context, url string) (tip, error) {
+	node, err := readSync(ctx, url, r.chain)
+	if err != nil {
 		return tip{}, err
-	case status.Node.Network != r.chain:
-		return tip{}, fmt.Errorf("%w: %s has the chain %q, not %q", errOtherChain, url, status.Node.Network, r.chain)
-	case status.Sync.CatchingUp:
-		return tip{}, fmt.Errorf("%s is catching up, at block %d", url, status.Sync.Height)
+	}
+	if node.CatchingUp {
+		return tip{}, fmt.Errorf("%s is catching up, at block %d", url, node.Height)
 	}
 	var consensus struct {
 		State struct {
@@ -179,7 +206,7 @@ func (r *chainReader) tipOf(ctx context.Context, url string) (tip, error) {
 	if err := callRPC(ctx, url, "consensus_state", &consensus); err != nil {
 		return tip{}, err
 	}
-	t := tip{url: url, earliest: status.Sync.Earliest, block: status.Sync.Height, blockTime: status.Sync.Time}
+	t := tip{url: url, earliest: node.Earliest, block: node.Height, blockTime: node.Time}
 	if _, err := fmt.Sscanf(consensus.State.Place, "%d/%d/", &t.now.Height, &t.now.Round); err != nil {
 		return tip{}, fmt.Errorf("%s/consensus_state: %w", url, err)
 	}
@@ -206,31 +233,31 @@ func (r *chainReader) tipOf(ctx context.Context, url string) (tip, error) {
 // newestPrecommit returns the validator's newest precommit in the node's commits from a height on, or zero.
 func (r *chainReader) newestPrecommit(ctx context.Context, t tip, from int64) (signstate.Place, error) {
 	for height := t.block; height >= max(from, t.earliest, t.block-maxCommits, 1); height-- {
-		var answer struct {
-			Header struct {
-				Commit struct {
-					Height     int64 `json:"height,string"`
-					Round      int32
-					Signatures []struct {
-						Address string `json:"validator_address"` // empty if the vote is absent
-					}
-				}
-			} `json:"signed_header"`
-		}
-		if err := callRPC(ctx, t.url, fmt.Sprintf("commit?height=%d", height), &answer); err != nil {
+		signed, err := readCommit(ctx, t.url, height)
+		if err != nil {
 			return signstate.Place{}, err
 		}
-		commit := answer.Header.Commit
-		if commit.Height != height {
-			return signstate.Place{}, fmt.Errorf("%s has no commit of height %d", t.url, height)
-		}
-		for _, s := range commit.Signatures {
-			if s.Address == r.address {
-				return signstate.Place{Height: height, Round: commit.Round, Step: signstate.Precommit}, nil
+		for _, s := range signed.Commit.Signatures {
+			if s.ValidatorAddress.String() == r.address { // an absent vote has no address
+				return signstate.Place{Height: height, Round: signed.Commit.Round, Step: signstate.Precommit}, nil
 			}
 		}
 	}
 	return signstate.Place{}, nil
+}
+
+// readCommit returns the commit of a height, and its header if the node has sent one.
+func readCommit(ctx context.Context, url string, height int64) (signed types.SignedHeader, err error) {
+	var answer struct {
+		Signed json.RawMessage `json:"signed_header"`
+	}
+	if err := callRPC(ctx, url, fmt.Sprintf("commit?height=%d", height), &answer); err != nil {
+		return signed, err
+	}
+	if err := decodePart(answer.Signed, &signed); err != nil || signed.Commit == nil || signed.Commit.Height != height {
+		return signed, errors.Join(fmt.Errorf("%s has no commit of height %d", url, height), err)
+	}
+	return signed, nil
 }
 
 func callRPC(ctx context.Context, url, call string, result any) error {

@@ -49,15 +49,18 @@ func openCluster(cfg *config, opt driver.Options) (*cluster, error) {
 
 // decide returns the entry of the cluster for the place of want. A majority has it on disk, and no other entry can ever
 // be decided for this place. So it is safe to sign it at any later time.
-func (c *cluster) decide(ctx context.Context, chain string, key signstate.Key, want signstate.Entry) (signstate.Entry,
+func (c *cluster) decide(ctx context.Context, v *validator, key signstate.Key, want signstate.Entry) (signstate.Entry,
 	error,
 ) {
-	c.letLeaderBegin(ctx, chain, want.Place)
-	state, err := c.update(ctx, signstate.SignRequest(chain, key, signstate.MachineOf(string(c.node.ID())), want))
+	c.letLeaderBegin(ctx, v.ID, want.Place)
+	state, err := c.update(ctx, signstate.SignRequest(v.ID, key, signstate.MachineOf(string(c.node.ID())), want))
+	if chain, ok := signstate.Find(state, v.ID); ok { // a refusal has a decided state too
+		v.memory.Add(chain)
+	}
 	if err != nil {
 		return signstate.Entry{}, err
 	}
-	return signstate.Decided(state, chain, want.Place)
+	return signstate.Decided(state, v.ID, want.Place)
 }
 
 // letLeaderBegin waits on other machines until the leader has installed an entry for the place, for leaderFirst at
@@ -96,7 +99,8 @@ func (c *cluster) watchNodes(ctx context.Context, validators []*validator) {
 	reported := core.Fit
 	for now := range wait.Ticks(ctx, maxBehind/10, nil) {
 		fitness := core.Fit
-		if _, err := signstate.Parse(c.node.Status().Cfg.Register); err != nil {
+		state, err := signstate.Parse(c.node.Status().Cfg.Register)
+		if err != nil {
 			fitness = core.Unfit
 		}
 		for _, v := range validators {
@@ -107,7 +111,7 @@ func (c *cluster) watchNodes(ctx context.Context, validators []*validator) {
 			}
 			since, was := behind[v]
 			switch {
-			case place.Compare(v.latest()) <= 0:
+			case place.Compare(v.latest()) <= 0, v.idle(state):
 				delete(behind, v)
 			case !was:
 				behind[v] = now

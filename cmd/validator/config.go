@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -50,7 +51,7 @@ type chainConfig struct {
 	Node string `json:"node"`
 	// Sentries are the addresses of further nodes. A node accepts one signer, so no other machine may list them.
 	Sentries []string `json:"sentries,omitempty"`
-	// RPC has the URLs at which an import reads the chain, such as http://127.0.0.1:26657.
+	// RPC has the URLs at which the signer and an import read the chain, such as http://127.0.0.1:26657.
 	RPC []string `json:"rpc,omitempty"`
 	// Key is the path of the validator's priv_validator_key.json, which all machines have.
 	Key string `json:"key"`
@@ -116,9 +117,12 @@ func (c *config) complete(dir string) error {
 			add("chains[%d]: another chain has the same chain_id", i)
 		}
 		ids[ch.ID] = true
+		upgrade := slices.ContainsFunc(c.Chains[:i], func(o chainConfig) bool {
+			return o.Node == ch.Node && slices.Equal(o.Sentries, ch.Sentries)
+		})
 		for _, n := range ch.nodes {
-			if endpoints[n.endpoint] {
-				add("chains[%d]: the node at %s is listed twice", i, n.endpoint)
+			if endpoints[n.endpoint] && !upgrade {
+				add("chains[%d]: the node at %s is listed twice; chains share all nodes or none", i, n.endpoint)
 			}
 			endpoints[n.endpoint] = true
 			if n.scheme == schemeNoise && c.NodeKey == "" {

@@ -138,12 +138,15 @@ func closeChain(cmd *cobra.Command, cfg *config, chain chainConfig) (signstate.C
 		return after, fmt.Errorf("the cluster has no state of the chain %q: it was not imported, or is lost. Nothing "+
 			"is signed here, and no import that has begun takes effect", chain.ID)
 	}
+	if after.Foreign.Compare(after.Newest()) > 0 {
+		return after, outdated(after.Newest(), after.Foreign)
+	}
 	if chain.key != nil {
 		err = checkNotOutdated(ctx, chain, after.Newest())
 	}
 	if err == nil && !before.Open() {
-		err = report(cmd, "warning: the chain was exported before. If another signer has run since, only its state "+
-			"is the newest: do not replace it with this one")
+		err = report(cmd, "warning: the chain was exported before, or closed. If another signer has run since, only "+
+			"its state is the newest: do not replace it with this one")
 	}
 	return after, err
 }
@@ -158,10 +161,14 @@ func checkNotOutdated(ctx context.Context, chain chainConfig, exported signstate
 	}
 	committed, _ := r.newestPrecommit(ctx, t, exported.Height)
 	if vote := signstate.Later(t.vote, committed); vote.Compare(exported) > 0 {
-		return fmt.Errorf("nothing is signed here any more, and nothing was written: the state here is %v, and "+
-			"another signer has voted at %v since. Only that one has the newest state", exported, vote)
+		return outdated(exported, vote)
 	}
 	return nil
+}
+
+func outdated(exported, vote signstate.Place) error {
+	return fmt.Errorf("nothing is signed here any more, and nothing was written: the state here is %v, and "+
+		"another signer has voted at %v since. Only that one has the newest state", exported, vote)
 }
 
 // writeKey writes the key if there is a directory for it, and returns the text about it.

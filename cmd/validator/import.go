@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -15,6 +16,8 @@ type importer struct {
 	chainID   string
 	files     []string
 	fromChain bool
+	genesis   string
+	reset     bool
 	rpc       []string
 	wait      time.Duration
 	halted    bool
@@ -24,14 +27,16 @@ type importer struct {
 func importCommand() *cobra.Command {
 	var i importer
 	cmd := &cobra.Command{
-		Use:   "import (--state FILE | --from-chain)",
+		Use:   "import (--state FILE | --from-chain | --genesis FILE)",
 		Short: "begin to sign a chain, above the last place that was signed elsewhere",
 		Long: "Stop the signer that has signed until now, and make sure that it cannot start again. Then import its\n" +
 			"state file on one of the machines. Files of CometBFT, horcrux and tmkms are read as they are.\n\n" +
 			"The command watches the chain for about four blocks. It refuses a file that is older than the\n" +
 			"validator's last vote or ahead of the chain, and it refuses while another signer votes. The cluster\n" +
 			"signs only heights that have no block yet. An imported height that the chain has not reached is\n" +
-			"replaced by the next import.",
+			"replaced by the next import.\n\n" +
+			"A new chain is imported from its genesis file, best before it starts. An import also opens a chain\n" +
+			"that a foreign signature has closed.",
 		Args: cobra.NoArgs,
 		RunE: withConfig(i.run),
 	}
@@ -39,23 +44,25 @@ func importCommand() *cobra.Command {
 	f.StringVar(&i.chainID, "chain-id", "", "the chain, if the config has more than one")
 	f.StringArrayVar(&i.files, "state", nil, "state file of the signer before; of several, the newest counts")
 	f.BoolVar(&i.fromChain, "from-chain", false, "find the place on the chain, if there is no state file")
+	f.StringVar(&i.genesis, "genesis", "", "genesis file of a new chain")
+	f.BoolVar(&i.reset, "reset", false, "with --genesis: give up the state of an earlier chain with the same id")
 	f.StringArrayVar(&i.rpc, "rpc", nil, "URL of a node's RPC, beside those in the config")
 	f.DurationVar(&i.wait, "wait", time.Minute, "how long to wait for new blocks")
 	f.BoolVar(&i.halted, "halted", false, "the whole chain is stalled: go on after --wait and 30 s without a block")
-	f.BoolVar(&i.force, "force", false, "trust the file if no RPC answers, for example before the start of a chain")
-	cmd.MarkFlagsOneRequired("state", "from-chain")
-	cmd.MarkFlagsMutuallyExclusive("state", "from-chain")
+	f.BoolVar(&i.force, "force", false, "trust the file if no RPC answers")
+	cmd.MarkFlagsOneRequired("state", "from-chain", "genesis")
+	cmd.MarkFlagsMutuallyExclusive("state", "from-chain", "genesis")
 	cmd.MarkFlagsMutuallyExclusive("force", "from-chain")
 	return cmd
 }
 
 func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	ctx := cmd.Context()
-	chain, err := cfg.chosen(i.chainID)
+	chain, genesis, err := i.choose(cfg)
 	if err != nil {
 		return err
 	}
-	in := signstate.Import{Chain: chain.ID, Key: keyOf(chain.key)}
+	in := signstate.Import{Chain: chain.ID, Key: keyOf(chain.key), Genesis: genesis, Time: time.Now().UnixNano()}
 	if in.File, err = i.newestFile(cmd, chain); err != nil {
 		return err
 	}
@@ -67,7 +74,7 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	if in.Asked, running = before.Asked[chain.ID]; !running {
 		return fmt.Errorf("the running signer has no chain %q: restart it with the present config", chain.ID)
 	}
-	if in.Sight, err = i.watch(cmd, chain, in.File); err != nil {
+	if in.Sight, err = i.watch(cmd, chain, in); err != nil {
 		return err
 	}
 	now, err := askRegister(ctx, cfg, nil)
@@ -88,16 +95,40 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 		return err
 	}
 	got, _ := signstate.Find(after.State, chain.ID)
-	lowered := ""
+	note := ""
 	if got.Newest().Compare(old.Newest()) < 0 {
-		lowered = fmt.Sprintf("; this replaces %v, which the chain has not reached", old.Newest())
+		note = fmt.Sprintf("; this replaces %v, which the chain has not reached", old.Newest())
 	}
-	return report(cmd, "%s is signed here from now on, above height/round/step %v%s", chain.ID, got.Newest(), lowered)
+	if in.Asked > 0 && (in.Sight == nil || in.Sight.Fresh == 0) {
+		note += "\nA node does not repeat a refused request: restart it if the chain waits for this validator."
+	}
+	return report(cmd, "%s is signed here from now on, above height/round/step %v%s", chain.ID, got.Newest(), note)
+}
+
+// choose returns the chain, and its beginning if there is a genesis file.
+func (i *importer) choose(cfg *config) (chainConfig, *signstate.Genesis, error) {
+	if i.genesis == "" {
+		chain, err := cfg.chosen(i.chainID)
+		if i.reset {
+			err = errors.New("--reset needs --genesis")
+		}
+		return chain, nil, err
+	}
+	id, genesis, err := readGenesis(i.genesis)
+	if err != nil {
+		return chainConfig{}, nil, err
+	}
+	if cmp.Or(i.chainID, id) != id {
+		return chainConfig{}, nil, fmt.Errorf("%s has the chain %q, not %q", i.genesis, id, i.chainID)
+	}
+	genesis.Reset = i.reset
+	chain, err := cfg.chosen(id)
+	return chain, genesis, err
 }
 
 // newestFile returns the newest place in the files, or nil without files.
 func (i *importer) newestFile(cmd *cobra.Command, chain chainConfig) (*signstate.Place, error) {
-	if i.fromChain {
+	if i.fromChain || i.genesis != "" {
 		return nil, nil
 	}
 	if len(i.files) == 0 {
@@ -117,19 +148,32 @@ func (i *importer) newestFile(cmd *cobra.Command, chain chainConfig) (*signstate
 	return &newest, nil
 }
 
-// watch returns what the chain shows, or nil if --force allows an import without it.
-func (i *importer) watch(cmd *cobra.Command, chain chainConfig, file *signstate.Place) (*signstate.Sight, error) {
+// watch returns what the chain shows, or nil if it has not started or --force allows an import without it.
+func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Import) (*signstate.Sight, error) {
+	reader := newChainReader(chain, i.rpc)
+	if g := in.Genesis; g != nil {
+		switch started, err := reader.started(cmd.Context(), g); {
+		case errors.Is(err, errNoRPC) && (i.force || g.Reset || g.Time > in.Time):
+			return nil, nil
+		case errors.Is(err, errNoRPC):
+			return nil, fmt.Errorf("%w, and its genesis_time has passed. Add --force if the key has never signed on "+
+				"this chain, or name a node with --rpc", err)
+		case !started:
+			return nil, err
+		}
+	}
 	from := int64(-1)
-	if file != nil {
-		from = file.Height
+	if in.File != nil {
+		from = in.File.Height
 	}
 	if err := report(cmd, "watching the chain for votes of %v", chain.key.PubKey().Address()); err != nil {
 		return nil, err
 	}
-	sight, err := newChainReader(chain, i.rpc).watch(cmd.Context(), from, i.wait, i.halted)
+	sight, err := reader.watch(cmd.Context(), from, i.wait, i.halted)
 	switch {
-	case errors.Is(err, errNoRPC) && i.force:
-		return nil, report(cmd, "warning: no RPC answers, so an old file or a running signer goes unnoticed")
+	case errors.Is(err, errNoRPC) && i.force && in.File != nil:
+		return nil, report(cmd, "warning: no RPC answers, so an old file or a running signer goes unnoticed, and "+
+			"nothing is signed if the file does not fit the chain")
 	case errors.Is(err, errNoRPC):
 		return nil, fmt.Errorf("%w. Start the node, or name another one with --rpc or in the config", err)
 	case err == nil && sight.Fresh == 0:

@@ -21,7 +21,7 @@ import (
 	"github.com/baton-ha/baton/cmd/validator/signstate"
 )
 
-// fakeChain is the RPC of a node. Each request for its status makes a block, unless the chain is halted.
+// fakeChain is the RPC of a node. Each request for its consensus makes a block, unless the chain is halted.
 type fakeChain struct {
 	mu         sync.Mutex
 	id         string
@@ -42,9 +42,6 @@ func (c *fakeChain) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var result string
 	switch r.URL.Path {
 	case "/status":
-		if !c.halted {
-			c.height++
-		}
 		result = fmt.Sprintf(`{"node_info": {"network": %q}, "sync_info": {"earliest_block_height": "1",
 			"latest_block_height": "%d", "latest_block_time": %q, "catching_up": %v}}`, c.id, c.height,
 			time.Now().Add(-c.age).Format(time.RFC3339Nano), c.catchingUp)
@@ -58,6 +55,8 @@ func (c *fakeChain) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				"Vote{3:%s %[1]d/%02[2]d/SIGNED_MSG_TYPE_PREVOTE(Prevote) 000000000000",
 				"Vote{0:000000000000 %[1]d/%02[2]d/SIGNED_MSG_TYPE_PRECOMMIT(Precommit) 000000000000"]}}`, c.height+1,
 				c.round, c.address[:12])
+		} else {
+			c.height++
 		}
 	case "/commit":
 		height, _ := strconv.ParseInt(r.FormValue("height"), 10, 64)
@@ -154,10 +153,18 @@ func TestConsensusBehindBlocks(t *testing.T) {
 	c.set(func() { c.lag = 20 })
 	out := h.prints("from now on", "import", "--from-chain")
 	c.set(func() {
-		if want := fmt.Sprintf(" %d/0/0", c.height+1); !strings.Contains(out, want) {
+		if want := fmt.Sprintf(" %d/0/0", c.height); !strings.Contains(out, want) {
 			t.Errorf("%s; want%s", out, want)
 		}
 	})
+}
+
+func TestRPCFarAhead(t *testing.T) {
+	t.Parallel()
+	h, _ := hostWithChain(t, ed25519.GenPrivKey())
+	liar := httptest.NewServer(&fakeChain{id: chain, height: 600})
+	defer liar.Close()
+	h.fails("one RPC is false", "import", "--from-chain", "--rpc", liar.URL)
 }
 
 // TestFirstExportIsOutdated: the operator has started the old node without an export, and makes up for it later.
@@ -201,7 +208,7 @@ func TestStateFiles(t *testing.T) {
 	must(t, json.Unmarshal(text, &signed))
 	message := fmt.Sprintf(`"signbytes": %q, "signature": `, signed["signbytes"])
 	const block = `"block_id": {"hash": "26C0", "parts": {"total": 1, "hash": "A3B2"}}`
-	path := filepath.Join(h.dir, "state.json")
+	path := filepath.Join(h.dir, "test-1_share_sign_state.json")
 	for file, want := range map[string]string{
 		string(text):                             "7/0/3",
 		`{"height": "0", "round": 0, "step": 0}`: "0/0/0",
@@ -224,6 +231,13 @@ func TestStateFiles(t *testing.T) {
 		if got, _, err := readState(path, c); (err == nil) != (want != "") || err == nil && got.String() != want {
 			t.Errorf("%s: %v, %v; want %q", file, got, err, want)
 		}
+	}
+	path = filepath.Join(h.dir, "test-1_priv_validator_state.json")
+	write(t, path, `{"nonce_public": null, `+string(text[1:]))
+	_, _, err = readState(path, c)
+	must(t, err)
+	if _, _, err := readState(path, chainConfig{ID: chain, key: ed25519.GenPrivKey()}); err == nil {
+		t.Error("the horcrux file of another validator is accepted")
 	}
 }
 

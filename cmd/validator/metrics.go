@@ -23,6 +23,7 @@ var (
 		{signstate.ErrPassed, "refused", "passed"},
 		{signstate.ErrConflict, "refused", "conflict"},
 		{signstate.ErrNotImported, "refused", "not_imported"},
+		{signstate.ErrForeign, "refused", "foreign_signature"},
 		{signstate.ErrImportDistance, "refused", "old_import"},
 		{signstate.ErrJump, "refused", "jump"},
 		{signstate.ErrKey, "refused", "other_key"},
@@ -108,10 +109,13 @@ func (c statusCollector) Collect(out chan<- prometheus.Metric) {
 	gauge("machines_alive", "Machines with a vote that answer, this one included.", alive, nil)
 	for _, ch := range s.Chains {
 		chain := prometheus.Labels{"chain": ch.ID}
-		gauge("imported", "1 from an import until an export.", one(ch.Open), chain)
+		gauge("imported", "1 from an import until an export or a foreign signature.", one(ch.Open), chain)
 		gauge("last_signed_height", "Height of the last signature of any machine.", float64(ch.Height), chain)
 		gauge("last_signed_round", "Round of the last signature of any machine.", float64(ch.Round), chain)
-		gauge("silence_seconds", "Time since the last vote of any machine.", ch.Silence, chain)
+		gauge("watched_height", "Newest block that was searched for foreign signatures.", float64(ch.Watched), chain)
+		if !ch.Idle {
+			gauge("silence_seconds", "Time since the last vote of any machine.", ch.Silence, chain)
+		}
 		for _, n := range ch.Nodes {
 			gauge("node_connected", "1 while the node is connected.", one(n.Connected),
 				prometheus.Labels{"chain": ch.ID, "node": n.Address})

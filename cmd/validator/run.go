@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -58,10 +57,8 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 	}()
 
 	m := newMetrics()
-	control := &control{cfg: cfg, cluster: c, distances: &distances{}}
-	for _, ch := range cfg.Chains {
-		control.validators = append(control.validators, newValidator(ch, cfg.nodeKey, c, m, log))
-	}
+	validators, connections := newValidators(cfg, c, m, log)
+	control := &control{cfg: cfg, cluster: c, validators: validators, distances: &distances{}}
 	m.registry.MustRegister(append(more, statusCollector{control})...)
 	if cfg.Metrics != "" {
 		mux := http.NewServeMux()
@@ -74,9 +71,12 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 	if err := listen(serving, &wg, "unix", controlPath(cfg), control.handler(), fail); err != nil {
 		return fmt.Errorf("control socket: %w", err)
 	}
-	for _, v := range control.validators {
-		for _, l := range v.connections {
-			wg.Go(func() { l.serve(serving) })
+	for _, l := range connections {
+		wg.Go(func() { l.serve(serving) })
+	}
+	for _, v := range validators {
+		for _, w := range v.watchers {
+			wg.Go(func() { w.run(serving) })
 		}
 	}
 	wg.Go(func() { c.watchNodes(serving, control.validators) })
@@ -91,21 +91,39 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 	}
 }
 
-// newValidator returns the connections to the nodes of a chain. They do not run yet.
-func newValidator(ch chainConfig, identity ed25519.PrivateKey, c *cluster, m *metrics, log zerolog.Logger) *validator {
-	v, key := &validator{chainConfig: ch}, keyOf(ch.key)
-	v.advanced.Store(new(time.Now()))
-	decide := func(ctx context.Context, want signstate.Entry) (signstate.Entry, error) {
-		return c.decide(ctx, ch.ID, key, want)
+// newValidators returns the chains, and the connections to all nodes. Nothing runs yet.
+func newValidators(cfg *config, c *cluster, m *metrics, log zerolog.Logger) ([]*validator, map[string]*connection) {
+	var validators []*validator
+	connections := map[string]*connection{}
+	for _, ch := range cfg.Chains {
+		v, key := &validator{chainConfig: ch}, keyOf(ch.key)
+		v.advanced.Store(new(time.Now()))
+		decide := func(ctx context.Context, want signstate.Entry) (signstate.Entry, error) {
+			return c.decide(ctx, v, key, want)
+		}
+		for _, addr := range ch.nodes {
+			l := connections[addr.endpoint]
+			if l == nil {
+				l = &connection{
+					addr: addr, identity: cfg.nodeKey, down: errNotDialed,
+					log: log.With().Stringer("node", addr).Logger(),
+				}
+				connections[addr.endpoint] = l
+			}
+			s := &signer{chain: ch.ID, key: ch.key, decide: decide, report: m.reporter(ch.ID)}
+			l.signers = append(l.signers, s)
+			v.signers = append(v.signers, s)
+			v.connections = append(v.connections, l)
+		}
+		for _, url := range ch.RPC {
+			v.watchers = append(v.watchers, &watcher{
+				chain: ch, url: url, update: c.update, memory: &v.memory, state: watchState{err: errNotDialed},
+				log: log.With().Str("chain", ch.ID).Logger(),
+			})
+		}
+		validators = append(validators, v)
 	}
-	for _, addr := range ch.nodes {
-		v.connections = append(v.connections, &connection{
-			addr: addr, identity: identity, down: errNotDialed,
-			signer: &signer{chain: ch.ID, key: ch.key, decide: decide, report: m.reporter(ch.ID)},
-			log:    log.With().Str("chain", ch.ID).Stringer("node", addr).Logger(),
-		})
-	}
-	return v
+	return validators, connections
 }
 
 // noteMissingLeader logs once if the machines do not find each other.

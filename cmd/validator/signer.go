@@ -66,17 +66,13 @@ func (s *signer) agree(ctx context.Context, want signstate.Entry) (signstate.Ent
 	return got, err
 }
 
-// signVote signs a vote with the time that was decided for it (M4).
-//
-// The signature of an extension is no part of the decision. Each node makes its own extension, and consensus accepts
-// any one that the validator has signed: there is no evidence against a second one. CometBFT's own signer signs them
-// again in the same way. So the precommits of all machines stay valid, whichever of them reaches the chain.
-func (s *signer) signVote(ctx context.Context, vote *cmtproto.Vote) error {
+// voteEntry returns the place, hash and time of a vote.
+func voteEntry(chain string, vote *cmtproto.Vote) (signstate.Entry, error) {
 	if vote == nil {
-		return errors.New("the request has no vote")
+		return signstate.Entry{}, errors.New("the request has no vote")
 	}
 	if _, err := types.BlockIDFromProto(&vote.BlockID); err != nil { // VoteSignBytes would panic
-		return err
+		return signstate.Entry{}, err
 	}
 	var step signstate.Step
 	switch vote.Type {
@@ -85,19 +81,32 @@ func (s *signer) signVote(ctx context.Context, vote *cmtproto.Vote) error {
 	case cmtproto.PrecommitType:
 		step = signstate.Precommit
 	default:
-		return fmt.Errorf("no vote has the type %v", vote.Type)
-	}
-	extended := step == signstate.Precommit && !types.ProtoBlockIDIsNil(&vote.BlockID)
-	if !extended && len(vote.Extension) > 0 {
-		return errors.New("only a precommit for a block may have an extension")
+		return signstate.Entry{}, fmt.Errorf("no vote has the type %v", vote.Type)
 	}
 	timeless := *vote
 	timeless.Timestamp = time.Time{}
-	entry, err := s.agree(ctx, signstate.Entry{
+	return signstate.Entry{
 		Place: signstate.Place{Height: vote.Height, Round: vote.Round, Step: step},
-		Hash:  sha256.Sum256(types.VoteSignBytes(s.chain, &timeless)),
+		Hash:  sha256.Sum256(types.VoteSignBytes(chain, &timeless)),
 		Time:  vote.Timestamp.UnixNano(),
-	})
+	}, nil
+}
+
+// signVote signs a vote with the time that was decided for it (M4).
+//
+// The signature of an extension is no part of the decision. Each node makes its own extension, and consensus accepts
+// any one that the validator has signed: there is no evidence against a second one. CometBFT's own signer signs them
+// again in the same way. So the precommits of all machines stay valid, whichever of them reaches the chain.
+func (s *signer) signVote(ctx context.Context, vote *cmtproto.Vote) error {
+	want, err := voteEntry(s.chain, vote)
+	if err != nil {
+		return err
+	}
+	extended := want.Step == signstate.Precommit && !types.ProtoBlockIDIsNil(&vote.BlockID)
+	if !extended && len(vote.Extension) > 0 {
+		return errors.New("only a precommit for a block may have an extension")
+	}
+	entry, err := s.agree(ctx, want)
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ const chain = "test-1"
 func machines(t *testing.T, n int) ([]*signer, *[]error) {
 	t.Helper()
 	key := ed25519.GenPrivKey()
-	state, err := signstate.Change(nil, signstate.ImportRequest(nil, chain, keyOf(key), signstate.Place{}))
+	state, err := signstate.Change(nil, signstate.ImportRequest(nil, chain, keyOf(key), signstate.Place{}, 0))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/cometbft/cometbft/libs/protoio"
 	"github.com/cometbft/cometbft/libs/tempfile"
@@ -102,14 +104,14 @@ func readState(path string, c chainConfig) (last signstate.Place, origin string,
 		last.Step = next
 	}
 	if s.SignBytes != "" {
-		if err := s.check(c, last); err != nil {
+		if err := s.check(c, last, filepath.Base(path)); err != nil {
 			return last, "", fmt.Errorf("%s: %w", path, err)
 		}
 	}
 	return last, origin, nil
 }
 
-func (s *stateFile) check(c chainConfig, last signstate.Place) error {
+func (s *stateFile) check(c chainConfig, last signstate.Place, name string) error {
 	message, err := hex.DecodeString(s.SignBytes)
 	if err != nil {
 		message, err = base64.StdEncoding.DecodeString(s.SignBytes)
@@ -117,8 +119,9 @@ func (s *stateFile) check(c chainConfig, last signstate.Place) error {
 	if err != nil {
 		return errors.New("signbytes is neither hex nor base64")
 	}
-	// A cosigner of horcrux has only its part of the signature.
-	if s.Nonce == nil && c.key != nil && !c.key.PubKey().VerifySignature(message, s.Signature) {
+	// A cosigner of horcrux has only its part of the signature in one of its files. Only the name shows in which.
+	partial := s.Nonce != nil && strings.Contains(name, "share_sign_state")
+	if !partial && c.key != nil && !c.key.PubKey().VerifySignature(message, s.Signature) {
 		return errors.New("its signature is not from the key in the config")
 	}
 	chain, signed, err := parseSignBytes(message)

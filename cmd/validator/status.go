@@ -43,6 +43,9 @@ func (e *verdictError) Error() string { return e.text }
 type reason string
 
 const (
+	reasonForeign     reason = "foreign_signature"
+	reasonEvidence    reason = "evidence"
+	reasonUnwatched   reason = "unwatched"
 	reasonUnreadable  reason = "unreadable_state"
 	reasonNoLeader    reason = "no_leader"
 	reasonNotImported reason = "not_imported"
@@ -58,6 +61,7 @@ var verdicts = map[reason]verdict{
 	reasonUnreadable: verdictCritical, reasonNoLeader: verdictCritical, reasonNotImported: verdictCritical,
 	reasonSilent: verdictCritical, reasonPerformance: verdictWarning, reasonMachineDown: verdictWarning,
 	reasonMembers: verdictWarning, reasonOtherKey: verdictWarning, reasonNodeDown: verdictWarning,
+	reasonForeign: verdictCritical, reasonEvidence: verdictCritical, reasonUnwatched: verdictWarning,
 }
 
 type (
@@ -95,6 +99,10 @@ type (
 		Round  int32 `json:"round"`
 		// Silence is the time since the last vote of any machine. Without one it counts from the import or the start.
 		Silence float64 `json:"seconds_since_signature"`
+		// Idle is set while the nodes run another chain id, before or after an upgrade.
+		Idle bool `json:"idle"`
+		// Watched is the newest block that this machine has searched for foreign signatures.
+		Watched int64 `json:"watched_height"`
 	}
 	nodeStatus struct {
 		Address string `json:"address"`
@@ -124,9 +132,8 @@ func (c *control) status() statusAnswer {
 	}
 	c.examineMachines(&s, election.Cfg)
 	for _, v := range c.validators {
-		chain, _ := state.Find(v.ID)
 		// A machine that has not joined yet does not have the state.
-		s.examineChain(v, chain, unreadable == nil && election.Cfg.Version.Ver > 0)
+		s.examineChain(v, state, unreadable == nil && election.Cfg.Version.Ver > 0)
 	}
 	for _, chain := range state.Chains {
 		if !slices.ContainsFunc(c.validators, func(v *validator) bool { return v.ID == chain.ID }) {
@@ -169,7 +176,8 @@ func (c *control) examineMachines(s *statusAnswer, members core.Configuration) {
 }
 
 // examineChain adds a chain to the status. known is false if this machine cannot know the state of the chain.
-func (s *statusAnswer) examineChain(v *validator, chain signstate.Chain, known bool) {
+func (s *statusAnswer) examineChain(v *validator, state signstate.State, known bool) {
+	chain, _ := state.Find(v.ID)
 	// The time of a vote survives a restart of this signer. The own clock does not depend on that of a node.
 	silence := time.Since(*v.advanced.Load())
 	if i := slices.IndexFunc(chain.Entries, func(e signstate.Entry) bool { return e.Time > 0 }); i >= 0 {
@@ -178,14 +186,16 @@ func (s *statusAnswer) examineChain(v *validator, chain signstate.Chain, known b
 	out := chainStatus{
 		ID: v.ID, Open: chain.Open(), OtherKey: chain.Open() && chain.Key != keyOf(v.key),
 		Last: chain.Newest().String(), Height: chain.LastSigned().Height, Round: chain.LastSigned().Round,
-		Silence: silence.Seconds(),
+		Silence: silence.Seconds(), Idle: v.idle(state),
 	}
+	out.Watched = s.examineWatch(v, chain, out.Idle)
 	why := "no node is connected here"
 	for _, l := range v.connections {
 		down, refusal := l.state()
 		listen, _ := l.addr.listenAddress(l.identity) // the config has checked the key
 		out.Nodes = append(out.Nodes, nodeStatus{Address: l.addr.String(), Listen: listen, Connected: down == nil})
 		switch {
+		case out.Idle:
 		case down != nil:
 			s.add(reasonNodeDown, "chain %s: no node at %v: %v. Does it run, with priv_validator_laddr = %q?", v.ID,
 				l.addr, down, listen)
@@ -199,7 +209,7 @@ func (s *statusAnswer) examineChain(v *validator, chain signstate.Chain, known b
 	}
 	s.Chains = append(s.Chains, out)
 	switch {
-	case !known:
+	case !known, out.Idle, chain.Alarmed():
 	case !chain.Open() && len(chain.Entries) > 0:
 		s.add(reasonNotImported, "chain %s: exported at %v, nothing is signed", v.ID, chain.Newest())
 	case !chain.Open():
@@ -212,6 +222,40 @@ func (s *statusAnswer) examineChain(v *validator, chain signstate.Chain, known b
 	if out.OtherKey {
 		s.add(reasonOtherKey, "chain %s: this machine has another key than the others, and signs nothing", v.ID)
 	}
+}
+
+// examineWatch adds the alarms of a chain, or the reason why there can be none. It returns the newest watched block.
+func (s *statusAnswer) examineWatch(v *validator, chain signstate.Chain, idle bool) (height int64) {
+	var evidence signstate.Place
+	watched, why := false, "the config has no rpc"
+	for _, w := range v.watchers {
+		state := w.status()
+		height = max(height, state.height)
+		evidence = signstate.Later(evidence, state.evidence)
+		switch {
+		case state.err != nil:
+			why = "no RPC answers: " + state.err.Error()
+		case chain.LastSigned().Height-state.height > maxLag:
+			why = fmt.Sprintf("the RPC is behind, at block %d", state.height)
+		default:
+			watched = true
+		}
+	}
+	if since := time.Unix(0, chain.Since); !chain.Imported() && time.Until(since) > 0 {
+		watched = false
+		why = "its import has the future time " + since.UTC().Format(time.RFC3339)
+	}
+	if evidence != (signstate.Place{}) {
+		s.add(reasonEvidence, "chain %s: a block has evidence of a double sign at %v", v.ID, evidence)
+	}
+	switch {
+	case chain.Alarmed():
+		s.add(reasonForeign, "chain %s: another signer has used the key at %v, so nothing is signed. Stop that signer "+
+			"and delete its key. Then run `baton-validator import --from-chain`", v.ID, chain.Foreign)
+	case chain.Open() && !idle && !watched:
+		s.add(reasonUnwatched, "chain %s: this machine would not notice another signer: %.300s", v.ID, why)
+	}
+	return height
 }
 
 func statusCommand() *cobra.Command {
@@ -290,8 +334,14 @@ func (s *statusAnswer) print(to io.Writer) error {
 			}
 		}
 		last := ""
+		switch {
+		case c.Idle && c.Open:
+			last = "idle, imported, "
+		case c.Idle:
+			last = "idle, not imported, "
+		}
 		if c.Height > 0 {
-			last = fmt.Sprintf("last signed height %d, round %d, ", c.Height, c.Round)
+			last += fmt.Sprintf("last signed height %d, round %d, ", c.Height, c.Round)
 		}
 		fmt.Fprintf(&b, "chain %s: %s%d of %d nodes connected\n", c.ID, last, connected, len(c.Nodes))
 	}

@@ -48,10 +48,9 @@ func (h *host) reports(r reason, want verdict, text string) {
 }
 
 func TestStatusSaysWhy(t *testing.T) {
-	key, node := ed25519.GenPrivKey(), newFakeNode(t)
-	h := newHost(t, key, chainConfig{ID: chain, Node: node.address(), MaxSilence: "1h"})
-	h.start()
-	h.prints("7/0/3", "import", "--force", "--state", h.state(key, chain, 7))
+	h := newWatched(t)
+	node := h.node
+	h.show(h.precommit(7, block(1)))
 	node.answers(t, "a later place", 6, 1)
 	h.reports(reasonSilent, verdictCritical, "since the import of 7/0/3; the last request failed")
 	if failed := node.vote(t, chain, vote(cmtproto.PrevoteType, 8, block(1), 100)); failed != nil { // in 1970

@@ -3,6 +3,14 @@
 groups:
   - name: baton-validator
     rules:
+      # A double sign is near, or has happened.
+      - alert: ValidatorOtherSigner
+        expr: max by (job, reason) (baton_validator_problem{reason=~"foreign_signature|evidence"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Another signer has used the key of {{ $labels.job }}: {{ $labels.reason }}"
+          description: "Stop it and delete its key. `baton-validator status` has the place."
+
       # The validator misses blocks, whatever the cause is.
       - alert: ValidatorNotSigning
         expr: min by (job, chain) (baton_validator_silence_seconds) > 30 and on (job) min by (job) (baton_validator_verdict) == 2
@@ -28,7 +36,7 @@ groups:
           summary: "{{ $labels.instance }} signs nothing: {{ $labels.reason }}"
           description: "Run `baton-validator status` there."
       - alert: ValidatorWarning
-        expr: baton_validator_problem{reason=~"performance|machine_down|members|other_key|node_down"} == 1
+        expr: baton_validator_problem{reason=~"performance|machine_down|members|other_key|node_down|unwatched"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:

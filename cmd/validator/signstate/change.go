@@ -19,7 +19,7 @@ var (
 	// ErrOld is returned for an import of a place below the one where the chain was exported.
 	ErrOld = errors.New("the imported place is older than the last one that was signed here")
 	// ErrMoved is returned for an import or export that arrives after a later one.
-	ErrMoved = errors.New("the chain was imported or exported since the command began: check the status")
+	ErrMoved = errors.New("the chain was imported, exported or closed since the command began: check the status")
 	// ErrFull is returned for an import when the state has MaxChains other chains.
 	ErrFull = fmt.Errorf("there are %d other chains already: export and forget one", MaxChains)
 	// ErrOpen is returned for a request to forget a chain that is still signed here.
@@ -60,6 +60,10 @@ func (r rules) change(state, request []byte) ([]byte, error) {
 		err = s.Chains[i].doImport(ask)
 	case op == opLower:
 		err = s.Chains[i].lower(ask)
+	case op == opReset:
+		err = s.Chains[i].reset(ask)
+	case op == opAlarm:
+		r.alarm(&s.Chains[i], ask)
 	default:
 		err = s.Chains[i].export(ask)
 	}
@@ -77,8 +81,17 @@ func (s *State) add(i int, ask Chain) error {
 	case len(s.Chains) == MaxChains:
 		return ErrFull
 	}
-	s.Chains = slices.Insert(s.Chains, i, ask)
+	s.Chains = slices.Insert(s.Chains, i, Chain{})
+	s.Chains[i].open(ask)
 	return nil
+}
+
+// open replaces the chain by an import, which ends an alarm.
+func (c *Chain) open(ask Chain) {
+	ask.floor = ask.Newest()
+	ask.Since = max(ask.Since, c.Since)
+	ask.LastVote = c.LastVote
+	*c = ask
 }
 
 // forget removes an exported chain. A repeated request changes nothing.
@@ -100,6 +113,8 @@ func (s *State) forget(ask Chain) error {
 func (r rules) sign(c *Chain, ask Chain) error {
 	want, newest := ask.Entries[0], c.Entries[0]
 	switch {
+	case c.Alarmed():
+		return ErrForeign
 	case !c.Open():
 		return ErrNotImported
 	case c.Key != ask.Key:
@@ -109,6 +124,7 @@ func (r rules) sign(c *Chain, ask Chain) error {
 			return err
 		}
 		c.Claim = Claim{}
+		c.LastVote = max(c.LastVote, want.Time)
 		c.Entries = slices.Insert(c.Entries, 0, want)
 		c.Entries = c.Entries[:min(len(c.Entries), kept)]
 		return nil
@@ -125,7 +141,7 @@ func (r rules) sign(c *Chain, ask Chain) error {
 
 // doImport opens the chain above the place in ask. A repeated import changes nothing.
 func (c *Chain) doImport(ask Chain) error {
-	last, newest := ask.Newest(), c.Newest()
+	last, newest := ask.Newest(), Later(c.Newest(), c.Foreign)
 	ask.earlier = c.LastSigned()
 	switch {
 	case ask.Moves != c.Moves|1:
@@ -133,12 +149,12 @@ func (c *Chain) doImport(ask Chain) error {
 	case c.Open() && c.Key != ask.Key:
 		return fmt.Errorf("%w: %v instead of %v", ErrKey, c.Key, ask.Key)
 	case last.Compare(newest) > 0:
-		*c = ask
+		c.open(ask)
 	case c.Open():
 	case last.Compare(newest) < 0:
 		return fmt.Errorf("%w: %v is below %v", ErrOld, last, newest)
 	default:
-		*c = ask
+		c.open(ask)
 	}
 	return nil
 }
@@ -154,12 +170,12 @@ func (c *Chain) lower(ask Chain) error {
 		return ErrMoved
 	case c.Open() && c.Key != ask.Key:
 		return fmt.Errorf("%w: %v instead of %v", ErrKey, c.Key, ask.Key)
-	case ask.Newest().Compare(c.earlier) < 0:
-		return fmt.Errorf("%w: %v is below %v", ErrOld, ask.Newest(), c.earlier)
+	case ask.Newest().Compare(Later(c.earlier, c.Foreign)) < 0:
+		return fmt.Errorf("%w: %v is below %v", ErrOld, ask.Newest(), Later(c.earlier, c.Foreign))
 	}
 	ask.Moves = next
 	ask.earlier = c.earlier
-	*c = ask
+	c.open(ask)
 	return nil
 }
 

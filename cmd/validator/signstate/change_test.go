@@ -23,7 +23,7 @@ func TestChange(t *testing.T) {
 		return fixed(SignRequest("hub", key, 1, entry(h, round, step, what)))
 	}
 	imports := func(chain string, key Key, last Place) func([]byte) []byte {
-		return func(state []byte) []byte { return ImportRequest(state, chain, key, last) }
+		return func(state []byte) []byte { return ImportRequest(state, chain, key, last, 0) }
 	}
 	exports := func(chain string) func([]byte) []byte {
 		return func(state []byte) []byte { return ExportRequest(state, chain) }
@@ -95,13 +95,13 @@ func TestLateImport(t *testing.T) {
 			state = next
 		}
 	}
-	first := ImportRequest(state, "hub", key, Place{7, 0, Precommit})
+	first := ImportRequest(state, "hub", key, Place{7, 0, Precommit}, 0)
 	do(first, nil)
 	export := ExportRequest(state, "hub")
 	do(export, nil)
 	do(first, ErrMoved)
 	do(SignRequest("hub", key, 1, entry(8, 0, Prevote, 'a')), ErrNotImported)
-	do(ImportRequest(state, "hub", key, Place{9, 0, Precommit}), nil)
+	do(ImportRequest(state, "hub", key, Place{9, 0, Precommit}, 0), nil)
 	do(export, ErrMoved)
 	do(SignRequest("hub", key, 1, entry(10, 0, Prevote, 'a')), nil)
 }
@@ -152,7 +152,7 @@ func TestAgainstNaiveModel(t *testing.T) {
 			var allowed bool
 			switch n := r.IntN(40); {
 			case n == 0 && (len(m.order) == 0 || !m.open && at.Compare(m.order[len(m.order)-1]) > 0):
-				request, allowed = ImportRequest(state, id, key, at), true
+				request, allowed = ImportRequest(state, id, key, at, 0), true
 				m.open, m.hashes[at], m.order = true, [32]byte{}, []Place{at}
 			case n == 1 && m.open:
 				request, allowed = ExportRequest(state, id), true
@@ -176,7 +176,7 @@ func TestAgainstNaiveModel(t *testing.T) {
 	}
 }
 
-// TestStateFitsIntoTheRegister: sixteen chains with the longest ids and the largest places have less than the 4 KiB of
+// TestStateFitsIntoTheRegister: MaxChains chains with the longest ids and the largest places have less than the 4 KiB of
 // a register.
 func TestStateFitsIntoTheRegister(t *testing.T) {
 	var state []byte
@@ -189,7 +189,7 @@ func TestStateFitsIntoTheRegister(t *testing.T) {
 	}
 	for i := range MaxChains {
 		id := strings.Repeat("x", MaxChainID-2) + fmt.Sprintf("%02d", i)
-		err := change(ImportRequest(state, id, key, Place{math.MaxInt64 - 200, math.MaxInt32, 0}))
+		err := change(ImportRequest(state, id, key, Place{math.MaxInt64 - 200, math.MaxInt32, 0}, 0))
 		for step := Propose; step <= Precommit; step++ {
 			e := entry(math.MaxInt64-200, math.MaxInt32, step, 'a')
 			err = errors.Join(err, change(SignRequest(id, key, 1, e)))
@@ -199,24 +199,24 @@ func TestStateFitsIntoTheRegister(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := change(ImportRequest(state, "y", key, Place{})); !errors.Is(err, ErrFull) {
+	if err := change(ImportRequest(state, "y", key, Place{}, 0)); !errors.Is(err, ErrFull) {
 		t.Errorf("one more chain: %v", err)
 	}
 	if len(state) > 4<<10 {
 		t.Errorf("the state has %d bytes", len(state))
 	}
 	state = nil
-	err := change(ImportRequest(state, "cosmoshub-4", key, Place{25_000_000, 0, 3}))
+	err := change(ImportRequest(state, "cosmoshub-4", key, Place{25_000_000, 0, 3}, 0))
 	for step := Propose; step <= Precommit; step++ {
 		err = errors.Join(err, change(SignRequest("cosmoshub-4", key, 1, entry(25_000_001, 0, step, 'a'))))
 	}
-	if err != nil || len(state) > 169 {
+	if err != nil || len(state) > 190 {
 		t.Errorf("an ordinary chain takes %d bytes: %v", len(state), err)
 	}
 }
 
 func FuzzParse(f *testing.F) {
-	state, err := Change(nil, ImportRequest(nil, "hub", key, Place{7, 0, Precommit}))
+	state, err := Change(nil, ImportRequest(nil, "hub", key, Place{7, 0, Precommit}, 0))
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -21,10 +21,12 @@ var (
 //	key (8 bytes)
 //	number of imports and exports (uvarint)
 //	claim: height, round, machine (uvarint)
+//	imported place, foreign place: height, round (uvarint), step (1 byte)
+//	time of the import, time of the last vote (8 bytes each, big-endian)
 //	number of entries (1 byte)
 //	each entry: height, round (uvarint), step (1 byte), hash (32 bytes), time (8 bytes, big-endian)
 //	if the first entry is an import, which is then the only one: height, round, step of the last signature here
-const stateVersion = 3
+const stateVersion = 4
 
 // operation is the first byte of a request.
 type operation byte
@@ -35,13 +37,15 @@ const (
 	opExport operation = 3
 	opLower  operation = 4
 	opForget operation = 5
+	opAlarm  operation = 6
+	opReset  operation = 7
 )
 
 const (
 	// MaxChainID is the longest id of a chain, as in CometBFT.
 	MaxChainID = 50
 	// MaxChains is the number of chains that always fit into the register.
-	MaxChains = 16
+	MaxChains = 14
 )
 
 // SignRequest asks for an entry of a chain. Decided returns the result.
@@ -51,14 +55,16 @@ func SignRequest(chain string, key Key, by Machine, want Entry) []byte {
 
 // ImportRequest opens a chain. last is the last place that the key has signed elsewhere; only later ones are signed
 // from now on. state is the present state. The request has no effect after a later import or export, even if it arrives
-// late.
-func ImportRequest(state []byte, chain string, key Key, last Place) []byte {
-	return request(opImport, Chain{ID: chain, Key: key, Moves: movesOf(state, chain) | 1, Entries: imported(last)})
+// late. For since see Chain.Since.
+func ImportRequest(state []byte, chain string, key Key, last Place, since int64) []byte {
+	return request(opImport, Chain{
+		ID: chain, Key: key, Moves: movesOf(state, chain) | 1, Since: since, Entries: imported(last),
+	})
 }
 
 // lowerRequest is like ImportRequest, but replaces an imported place that is higher (M12).
-func lowerRequest(state []byte, chain string, key Key, last Place) []byte {
-	return request(opLower, Chain{ID: chain, Key: key, Moves: movesOf(state, chain), Entries: imported(last)})
+func lowerRequest(state []byte, chain string, key Key, last Place, since int64) []byte {
+	return request(opLower, Chain{ID: chain, Key: key, Moves: movesOf(state, chain), Since: since, Entries: imported(last)})
 }
 
 // ExportRequest closes a chain. Nothing is signed any more until the next import. An import that has begun
@@ -72,6 +78,11 @@ func ForgetRequest(state []byte, chain string) []byte {
 	return request(opForget, Chain{ID: chain, Moves: movesOf(state, chain), Entries: imported(Place{})})
 }
 
+// AlarmRequest closes a chain in which Memory.Foreign has found a foreign signature at a place.
+func AlarmRequest(c Chain, at Place) []byte {
+	return request(opAlarm, Chain{ID: c.ID, Moves: c.Moves, Entries: imported(at)})
+}
+
 func movesOf(state []byte, chain string) uint32 {
 	s, _ := Parse(state) // Change returns the error
 	return s.moves(chain)
@@ -82,7 +93,7 @@ func imported(last Place) []Entry { return []Entry{{Place: last}} }
 func request(op operation, c Chain) []byte { return appendChain([]byte{byte(op)}, c) }
 
 func parseRequest(b []byte) (operation, Chain, error) {
-	if len(b) == 0 || operation(b[0]) < opSign || operation(b[0]) > opForget {
+	if len(b) == 0 || operation(b[0]) < opSign || operation(b[0]) > opReset {
 		return 0, Chain{}, fmt.Errorf("%w: unknown request", ErrMalformed)
 	}
 	c, rest, err := parseChain(b[1:])
@@ -142,6 +153,9 @@ func appendChain(b []byte, c Chain) []byte {
 	b = binary.AppendUvarint(b, uint64(c.Claim.Height))
 	b = binary.AppendUvarint(b, uint64(c.Claim.Round))
 	b = binary.AppendUvarint(b, uint64(c.Claim.By))
+	b = appendPlace(appendPlace(b, c.floor), c.Foreign)
+	b = binary.BigEndian.AppendUint64(b, uint64(c.Since))
+	b = binary.BigEndian.AppendUint64(b, uint64(c.LastVote))
 	b = append(b, byte(len(c.Entries)))
 	for _, e := range c.Entries {
 		b = append(appendPlace(b, e.Place), e.Hash[:]...)
@@ -161,6 +175,10 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 	c.Claim.Height = int64(r.uvarint(math.MaxInt64))
 	c.Claim.Round = int32(r.uvarint(math.MaxInt32))
 	c.Claim.By = Machine(r.uvarint(math.MaxUint32))
+	c.floor = r.place()
+	c.Foreign = r.place()
+	c.Since = int64(r.uint64())
+	c.LastVote = int64(r.uint64())
 	n := int(r.byte())
 	if c.ID == "" || len(c.ID) > MaxChainID || n < 1 || n > kept {
 		r.bad = true

@@ -14,7 +14,7 @@ var (
 	ErrAhead = errors.New("the file is ahead of the chain")
 	// ErrSightBehind is returned when a node or the cluster knows of a greater height than the RPC shows.
 	ErrSightBehind = errors.New("the RPC is behind the chain")
-	// ErrNoEvidence is returned for an import with neither a file nor a Sight.
+	// ErrNoEvidence is returned for an import that has no height of the chain.
 	ErrNoEvidence = errors.New("an import needs a file, or the RPC of a node")
 )
 
@@ -43,13 +43,17 @@ type Import struct {
 	Sight *Sight
 	// Asked is the greatest height that a node asked for before Sight was taken, or zero.
 	Asked int64
+	// Genesis is nil unless a genesis file takes the place of File. Sight is then nil before the first block.
+	Genesis *Genesis
+	// Time is the beginning of the import in Unix nanoseconds.
+	Time int64
 }
 
 // Request returns the request that opens the chain, or nil if the import would change nothing (M10 to M12). before is
 // the state at the beginning of the import, and now the state after Sight was taken.
 //
 // The errors are ErrOldFile, ErrOtherSigner, ErrAhead, ErrSightBehind, ErrNoEvidence, ErrImportDistance, ErrOld,
-// ErrKey, ErrMoved, and those of Parse.
+// ErrKey, ErrMoved, ErrNeedsReset, ErrSameGenesis, ErrStarted, ErrNotImported, and those of Parse.
 func (i Import) Request(before, now []byte) ([]byte, error) { return rules{}.request(i, before, now) }
 
 func (r rules) request(i Import, before, now []byte) ([]byte, error) {
@@ -63,8 +67,16 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 		return nil, ErrMoved
 	case have.Open() && have.Key != i.Key:
 		return nil, fmt.Errorf("%w: %v instead of %v", ErrKey, have.Key, i.Key)
+	case i.Genesis != nil && (i.Sight == nil || i.Genesis.Reset):
+		return r.genesisRequest(i, have, now)
 	case i.File == nil && i.Sight == nil:
 		return nil, ErrNoEvidence
+	case i.Sight == nil && i.Asked == 0 && i.File.Height == 0:
+		return nil, fmt.Errorf("%w: this file has no height. For a chain that has not started, use --genesis",
+			ErrNoEvidence)
+	}
+	if err := i.checkReached(before); err != nil {
+		return nil, err
 	}
 	elsewhere := i.Sight != nil && i.Sight.Signature.Compare(have.LastSigned()) > 0
 	if have.Open() && !have.Imported() && !elsewhere && i.passedBy(have.Newest()) {
@@ -78,11 +90,17 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 	if i.File != nil && i.File.Compare(have.LastSigned()) < 0 {
 		return nil, fmt.Errorf("%w: %v is below %v", ErrOld, *i.File, have.LastSigned())
 	}
-	last := r.lastPlace(i)
+	if i.File != nil && i.File.Compare(have.Foreign) < 0 {
+		return nil, fmt.Errorf("%w: it has %v, and another signer has voted at %v", ErrOldFile, *i.File, have.Foreign)
+	}
+	last := Later(r.lastPlace(i), have.Foreign)
 	switch {
 	case last.Compare(have.Newest()) > 0:
 	case have.Imported() && i.Sight != nil && (have.Newest().Height-i.Sight.Height > maxLead || r.anyLower):
-		return lowerRequest(now, i.Chain, i.Key, last), nil
+		return lowerRequest(now, i.Chain, i.Key, last, i.Time), nil
+	case i.Sight == nil && have.Newest().Height-last.Height > maxLead:
+		return nil, fmt.Errorf("%w: %v was imported before, and only an RPC can show that this was wrong",
+			ErrNoEvidence, have.Newest())
 	case have.Open():
 		return nil, nil
 	case have.Imported(): // the earlier import may know of a vote that this one does not
@@ -90,7 +108,22 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 	default:
 		last = have.LastSigned()
 	}
-	return ImportRequest(now, i.Chain, i.Key, last), nil
+	return ImportRequest(now, i.Chain, i.Key, last, i.Time), nil
+}
+
+// checkReached returns an error if the chain is below a signature from before the import, so that the cluster would
+// refuse its votes.
+func (i Import) checkReached(before []byte) error {
+	have, _ := Find(before, i.Chain)
+	signed, height := Later(have.LastSigned(), have.Foreign), i.Asked
+	if i.Sight != nil {
+		height = i.Sight.Height
+	}
+	if height > 0 && signed.Height-height > maxLead {
+		return fmt.Errorf("%w: the node is at height %d, and the key has signed %v. Name another one with --rpc. %s",
+			ErrSightBehind, height, signed, resetAdvice)
+	}
+	return nil
 }
 
 // passedBy reports whether a cluster that has signed a place needs no import: it has gone on from the file, or, without

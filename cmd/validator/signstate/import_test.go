@@ -52,7 +52,7 @@ func (r *register) imports(i Import) (string, error) {
 func TestImport(t *testing.T) {
 	empty := func(*register) {}
 	at := func(height int64) func(*register) {
-		return func(r *register) { r.must(r.do(ImportRequest(r.state, "hub", key, *precommit(height)))) }
+		return func(r *register) { r.must(r.do(ImportRequest(r.state, "hub", key, *precommit(height), 0))) }
 	}
 	signed := func(r *register) {
 		at(100)(r)
@@ -66,6 +66,7 @@ func TestImport(t *testing.T) {
 		signed(r)
 		at(1040)(r)
 	}
+	reset := &Genesis{Height: 1, Time: 1000, Reset: true}
 	halted := &Sight{Height: 110, Round: 2, Signature: Place{110, 1, Precommit}}
 	for _, x := range []struct {
 		name   string
@@ -104,7 +105,17 @@ func TestImport(t *testing.T) {
 		{"a stored typo", typo, Import{File: precommit(104), Sight: running(104)}, "110/0/0", nil},
 		{"not below the chain", typo, Import{File: precommit(104), Sight: running(105)}, "", ErrOldFile},
 		{"not below a signature", typo, Import{Sight: &Sight{Height: 103, Fresh: 100}}, "", ErrOld},
-		{"not without the chain", typo, Import{File: precommit(104)}, "unchanged", nil},
+		{"not without the chain", typo, Import{File: precommit(104)}, "", ErrNoEvidence},
+		{"no RPC, a fresh node", empty, Import{File: &Place{}}, "", ErrNoEvidence},
+		{"the chain was reset", signed, Import{Sight: &Sight{Height: 9, Fresh: 6}}, "", ErrSightBehind},
+		{"it was reset, no RPC", signed, Import{File: &Place{}, Asked: 9}, "", ErrSightBehind},
+		{"a genesis", empty, Import{Genesis: &Genesis{Height: 5000}}, "5000/0/0", nil},
+		{"it has started", empty, Import{Genesis: &Genesis{Height: 1}, Sight: running(104)}, "110/0/0", nil},
+		{"it goes on higher", signed, Import{Genesis: &Genesis{Height: 5000}}, "5000/0/0", nil},
+		{"its height was signed", signed, Import{Genesis: &Genesis{Height: 104}}, "", ErrNeedsReset},
+		{"a reset of nothing", empty, Import{Genesis: reset}, "", ErrNotImported},
+		{"a late reset", signed, Import{Genesis: reset, Sight: &Sight{Height: 9, Fresh: 6}}, "9/0/0", nil},
+		{"a reset beside a signer", signed, Import{Genesis: reset, Sight: running(108)}, "", ErrOtherSigner},
 		{"a place that may be true", at(111), Import{Sight: running(104)}, "unchanged", nil},
 	} {
 		r := &register{t: t}
@@ -133,7 +144,7 @@ func TestExportEndsPendingImport(t *testing.T) {
 	exported.must(exported.do(ExportRequest(exported.state, "hub")))
 	for name, r := range map[string]*register{"never imported": {t: t}, "exported": exported} {
 		before := r.state
-		late := ImportRequest(before, "hub", key, *precommit(104))
+		late := ImportRequest(before, "hub", key, *precommit(104), 0)
 		r.must(r.do(ExportRequest(before, "hub")))
 		_, watching := Import{Chain: "hub", Key: key, Sight: running(104)}.Request(before, r.state)
 		if sent := r.do(late); !errors.Is(watching, ErrMoved) || !errors.Is(sent, ErrMoved) {
@@ -189,10 +200,10 @@ func TestTruePlaceIsNotLowered_Mutation(t *testing.T) {
 // TestLateLowering: neither the wrong import nor its repair has an effect after the next command.
 func TestLateLowering(t *testing.T) {
 	r := &register{t: t}
-	wrong := ImportRequest(nil, "hub", key, *precommit(1040))
+	wrong := ImportRequest(nil, "hub", key, *precommit(1040), 0)
 	r.must(r.do(wrong))
 	open := r.state
-	lower := lowerRequest(open, "hub", key, *precommit(104))
+	lower := lowerRequest(open, "hub", key, *precommit(104), 0)
 	r.must(r.do(lower))
 	if err := r.do(wrong); !errors.Is(err, ErrMoved) {
 		t.Errorf("the wrong import again: %v", err)
@@ -210,10 +221,10 @@ func TestLateLowering(t *testing.T) {
 
 func TestForget(t *testing.T) {
 	r := &register{t: t}
-	first := ImportRequest(nil, "hub", key, *precommit(100))
+	first := ImportRequest(nil, "hub", key, *precommit(100), 0)
 	r.must(r.do(first))
 	for i := range MaxChains - 1 {
-		r.must(r.do(ImportRequest(r.state, fmt.Sprint(i), key, Place{})))
+		r.must(r.do(ImportRequest(r.state, fmt.Sprint(i), key, Place{}, 0)))
 	}
 	if err := r.do(ForgetRequest(r.state, "hub")); !errors.Is(err, ErrOpen) {
 		t.Fatalf("an open chain: %v", err)
@@ -224,13 +235,13 @@ func TestForget(t *testing.T) {
 	if err := r.do(first); !errors.Is(err, ErrMoved) {
 		t.Errorf("a late import: %v", err)
 	}
-	r.must(r.do(ImportRequest(r.state, "hub", key, *precommit(200))))
+	r.must(r.do(ImportRequest(r.state, "hub", key, *precommit(200), 0)))
 	r.must(r.do(ExportRequest(r.state, "hub")))
 	if err := r.do(forget); !errors.Is(err, ErrMoved) {
 		t.Errorf("a late request to forget: %v", err)
 	}
 	r.must(r.do(ForgetRequest(r.state, "hub")))
-	r.must(r.do(ImportRequest(r.state, "the seventeenth", key, Place{})))
+	r.must(r.do(ImportRequest(r.state, "the next one", key, Place{}, 0)))
 }
 
 func TestNewerState(t *testing.T) {

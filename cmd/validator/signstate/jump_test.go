@@ -16,7 +16,7 @@ type register struct {
 
 func importedAt(t *testing.T, r rules, height int64) *register {
 	t.Helper()
-	state, err := Change(nil, ImportRequest(nil, "hub", key, Place{height, 0, Precommit}))
+	state, err := Change(nil, ImportRequest(nil, "hub", key, Place{height, 0, Precommit}, 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestOldImportSignsNothing(t *testing.T) {
 	if !errors.Is(err, ErrImportDistance) {
 		t.Fatal(err)
 	}
-	r.state, err = Change(r.state, ImportRequest(r.state, "hub", key, Place{5000, 0, Precommit}))
+	r.state, err = Change(r.state, ImportRequest(r.state, "hub", key, Place{5000, 0, Precommit}, 0))
 	if err := errors.Join(err, r.vote("a", 5001, 0)); err != nil {
 		t.Errorf("after an import of the newest state: %v", err)
 	}
@@ -98,7 +98,7 @@ func TestImportOfTheExportedState(t *testing.T) {
 	r := importedAt(t, rules{}, 100)
 	voted := r.vote("a", 101, 0)
 	closed, exported := Change(r.state, ExportRequest(r.state, "hub"))
-	open, imported := Change(closed, ImportRequest(closed, "hub", key, Place{101, 0, Prevote}))
+	open, imported := Change(closed, ImportRequest(closed, "hub", key, Place{101, 0, Prevote}, 0))
 	if err := errors.Join(voted, exported, imported); err != nil {
 		t.Fatal(err)
 	}

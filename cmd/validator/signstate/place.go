@@ -57,7 +57,7 @@ type Chain struct {
 	ID string
 	// Key identifies the validator's key, so that a machine with another key is noticed.
 	Key Key
-	// Moves grows with each import and export. It is odd while the chain is signed here.
+	// Moves grows with each import, export and alarm. It is odd while the chain is signed here.
 	Moves uint32
 	// Claim waits for the node of a second machine (M9), or is zero. In a request it has only the sender.
 	Claim Claim
@@ -65,6 +65,15 @@ type Chain struct {
 	Entries []Entry
 	// earlier is the last place that was signed here before the import. It is zero unless the chain is Imported.
 	earlier Place
+	// floor is the imported place. Other signers may have signed up to it.
+	floor Place
+	// Since is the time of the import in Unix nanoseconds, or that of its genesis file if that is later. An older vote
+	// may belong to an earlier chain with the same id.
+	Since int64
+	// LastVote is the greatest time of any vote that was decided here, or zero.
+	LastVote int64
+	// Foreign is the place of the signature that has closed the chain (M13), or zero.
+	Foreign Place
 }
 
 // Imported reports whether the newest entry is an import, so that nothing was signed here since.
@@ -86,7 +95,7 @@ func (c *Chain) LastSigned() Place {
 	return c.Newest()
 }
 
-// Open reports whether the chain is signed here. It is not after an export.
+// Open reports whether the chain is signed here. It is not after an export or an alarm.
 func (c *Chain) Open() bool { return c.Moves%2 == 1 }
 
 // Key is the beginning of the address of a key.

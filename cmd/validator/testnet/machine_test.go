@@ -69,7 +69,10 @@ type status struct {
 		Voter, Alive bool
 	}
 	Chains []struct {
+		Chain     string
 		Connected bool
+		Height    int64
+		Watched   int64 `json:"watched_height"`
 		Nodes     []struct {
 			Listen string `json:"priv_validator_laddr"`
 		}

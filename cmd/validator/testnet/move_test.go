@@ -29,14 +29,14 @@ func copyFile(t *testing.T, from, to string) {
 	}
 }
 
-// importNew imports the state of a validator that has never signed, before the start of its chain.
+// importNew imports the chain before its start.
 func (n *testnet) importNew(t *testing.T) {
 	t.Helper()
-	n.machines[0].command(t, "import", "--force", "--state", filepath.Join(n.home(validators-1), "data", stateFile))
+	n.machines[0].command(t, "import", "--force", "--genesis", filepath.Join(n.home(0), "config", "genesis.json"))
 }
 
-// moveIn starts the chain and moves the validator from one machine to three.
-func (n *testnet) moveIn(t *testing.T) {
+// startAll starts the chain with the validator on one machine, and prepares the three machines.
+func (n *testnet) startAll(t *testing.T) {
 	t.Helper()
 	for _, s := range n.others {
 		s.start(t)
@@ -54,8 +54,14 @@ func (n *testnet) moveIn(t *testing.T) {
 	if early := n.witness.all(); len(early) > 0 {
 		t.Fatalf("%d signatures before the import", len(early))
 	}
+	n.caughtUp(t, n.machines[0])
+}
+
+// moveIn starts the chain and moves the validator from one machine to three.
+func (n *testnet) moveIn(t *testing.T) {
+	t.Helper()
+	n.startAll(t)
 	m := n.machines[0]
-	n.caughtUp(t, m)
 	n.alone.end(syscall.SIGTERM)
 	m.command(t, "import", "--state", n.oldState())
 	n.signs(t, "after the import")

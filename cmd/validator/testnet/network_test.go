@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -26,6 +27,7 @@ const (
 // cut a machine off. Then nothing arrives, but all connections stay open, as when a cable is pulled.
 type network struct {
 	delay time.Duration // in each direction
+	jam   atomic.Int64  // a further delay of streams, in nanoseconds
 
 	mu  sync.Mutex
 	cut map[string]chan struct{} // by address; closed when the machine is connected again
@@ -95,15 +97,15 @@ func (w *network) copy(to io.Writer, from io.ReadCloser) {
 		defer close(pieces)
 		for b := make([]byte, 32<<10); ; {
 			n, err := from.Read(b)
-			pieces <- piece{slices.Clone(b[:n]), time.Now().Add(w.delay)}
+			pieces <- piece{slices.Clone(b[:n]), time.Now().Add(w.delay + time.Duration(w.jam.Load()))}
 			if err != nil {
 				return
 			}
 		}
 	}()
 	for p := range pieces {
-		if w.delay > 0 {
-			<-time.After(time.Until(p.due))
+		if rest := time.Until(p.due); rest > 0 {
+			<-time.After(rest)
 		}
 		if _, err := to.Write(p.data); err != nil {
 			_ = from.Close()

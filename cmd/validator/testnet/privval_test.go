@@ -75,7 +75,7 @@ func TestNoise(t *testing.T) {
 		return "noise://" + strings.TrimSpace(id) + "@" + l.ip + ":26659"
 	}
 	l.connectTo(t, "noise://"+strings.Repeat("0", 40)+"@"+l.ip+":26659")
-	l.importPlace(t, 0)
+	l.importGenesis(t)
 	listen := l.status().Chains[0].Nodes[0].Listen
 	l.startNode(t, listen)
 	l.reports(t, "node_down", "the node has the id")
@@ -116,7 +116,7 @@ func TestUnixSocket(t *testing.T) {
 		l.connectTo(t, socket)
 	}
 	as("--clear-groups")
-	(&machine{dir: l.dir, signer: &service{args: own}}).importPlace(t, 0)
+	(&machine{dir: l.dir, signer: &service{args: own}}).importGenesis(t)
 	l.startNode(t, socket, setpriv, "--reuid=61001", "--regid=61001", "--clear-groups",
 		"sh", "-c", `rm -f `+run+`/*; umask 0007; exec "$@"`, "sh")
 	l.reports(t, "node_down", "the signer needs the group of the socket")

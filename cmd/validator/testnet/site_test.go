@@ -83,7 +83,7 @@ func (s *site) nodes(t *testing.T) *trio {
 }
 
 // startSigners starts three baton-validators.
-func (s *site) startSigners(t *testing.T, performance int) (machines []*machine) {
+func (s *site) startSigners(t *testing.T, performance int, rpc ...string) (machines []*machine) {
 	t.Helper()
 	var peers []string
 	for i, ip := range s.ips {
@@ -99,18 +99,19 @@ func (s *site) startSigners(t *testing.T, performance int) (machines []*machine)
 			s.network.forwardElection(t, m.ip, s.ips)
 		}
 		m.configure(t, speedChain, "tcp://"+m.ip+":26659", s.keyFile(), election)
+		m.edit(t, func(_, chain map[string]any) { chain["rpc"] = rpc })
 		m.signer = s.start(t, m.id, build(t, signer), "run", "--config", m.config())
 	}
 	return machines
 }
 
-// importPlace imports the beginning of a height, without an RPC.
-func (m *machine) importPlace(t *testing.T, height int64) {
+// importGenesis imports a chain that begins at height 1, without an RPC.
+func (m *machine) importGenesis(t *testing.T) {
 	t.Helper()
 	until(t, "a machine leads", func() bool { return m.status().Leader != "" })
-	file := filepath.Join(m.dir, "place.json")
-	writeJSON(t, file, map[string]any{"height": fmt.Sprint(height), "round": 0, "step": 0})
-	m.command(t, "import", "--force", "--state", file)
+	file := filepath.Join(m.dir, "genesis.json")
+	writeJSON(t, file, map[string]any{"chain_id": m.status().Chains[0].Chain, "genesis_time": time.Now()})
+	m.command(t, "import", "--force", "--genesis", file)
 }
 
 // TestDistance: machines that are 250 ms apart name the performance that they need, and sign with it.
@@ -130,7 +131,7 @@ func TestDistance(t *testing.T) {
 		m.edit(t, func(config, _ map[string]any) { config["raftify"].(map[string]any)["performance"] = needed })
 		m.signer.start(t)
 	}
-	machines[0].importPlace(t, 1)
+	machines[0].importGenesis(t)
 	height := int64(1)
 	for range 5 {
 		until(t, "a signature", func() bool {

@@ -9,16 +9,22 @@ import (
 	"flag"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/cometbft/cometbft/crypto/ed25519"
 	"github.com/cometbft/cometbft/libs/bytes"
+	cmtjson "github.com/cometbft/cometbft/libs/json"
 	"github.com/cometbft/cometbft/libs/tempfile"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 	"github.com/cometbft/cometbft/types"
@@ -41,6 +47,8 @@ var votes = flag.Int("votes", 0,
 type trio struct {
 	ask     [3]chan cmtproto.Vote
 	answers chan answer
+	commits sync.Map     // the signed precommit of each height
+	height  atomic.Int64 // of the newest one
 }
 
 type answer struct {
@@ -93,12 +101,58 @@ func (n *trio) sign(t *testing.T, key ed25519.PrivKey, v cmtproto.Vote) (took ti
 			t.Fatal("a signature is not valid")
 		case took == 0:
 			took = time.Since(start)
+			if v.Type == cmtproto.PrecommitType {
+				n.commits.Store(v.Height, &a.vote)
+				n.height.Store(v.Height)
+			}
 		}
 	}
 	if took > 0 {
 		return took, nil
 	}
 	return 0, err
+}
+
+// rpc returns the URL of an RPC whose commits have the signed precommits.
+func (n *trio) rpc(t *testing.T, key ed25519.PrivKey) string {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/status" {
+			_, _ = fmt.Fprintf(w, `{"result": {"node_info": {"network": %q},
+				"sync_info": {"latest_block_height": "%d"}}}`, speedChain, n.height.Load())
+			return
+		}
+		commit := &types.Commit{}
+		commit.Height, _ = strconv.ParseInt(r.FormValue("height"), 10, 64)
+		if signed, ok := n.commits.Load(commit.Height); ok {
+			v, _ := types.VoteFromProto(signed.(*cmtproto.Vote))
+			v.ValidatorAddress = key.PubKey().Address()
+			commit.BlockID = v.BlockID
+			commit.Signatures = []types.CommitSig{v.CommitSig()}
+		}
+		text, _ := cmtjson.Marshal(commit)
+		_, _ = fmt.Fprintf(w, `{"result": {"signed_header": {"commit": %s}}}`, text)
+	}))
+	t.Cleanup(server.Close)
+	return server.URL
+}
+
+// startOwn starts three baton-validators, with or without an RPC to watch.
+func (s *site) startOwn(t *testing.T, watch bool) signVote {
+	t.Helper()
+	nodes := s.nodes(t)
+	var rpc []string
+	if watch {
+		rpc = append(rpc, nodes.rpc(t, s.key))
+	}
+	m := s.startSigners(t, 2, rpc...)[0]
+	m.importGenesis(t)
+	t.Cleanup(func() {
+		if height := m.status().Chains[0].Watched; (height > 0) != watch {
+			t.Errorf("the watch has read %d blocks", height)
+		}
+	})
+	return func(v cmtproto.Vote) (time.Duration, error) { return nodes.sign(t, s.key, v) }
 }
 
 // signVote returns how long the first signature of a vote took.
@@ -168,12 +222,11 @@ func TestSpeed(t *testing.T) {
 		fmt.Fprintf(&table, "\nwith a round trip of %v between the machines:\n", roundTrip)
 		t.Run(roundTrip.String(), func(t *testing.T) {
 			fresh := func() *site { return newSite(t, diskDir(t), roundTrip) }
-			own, other := fresh(), fresh()
-			ownNodes, otherNodes := own.nodes(t), other.nodes(t)
-			own.startSigners(t, 2)[0].importPlace(t, 0)
+			other := fresh()
+			otherNodes := other.nodes(t)
 			other.startHorcrux(t)
 			all := measure(t, []signVote{ // in the order of rivals
-				func(v cmtproto.Vote) (time.Duration, error) { return ownNodes.sign(t, own.key, v) },
+				fresh().startOwn(t, true),
 				fresh().startEtcd(t, false),
 				fresh().startEtcd(t, true),
 				func(v cmtproto.Vote) (time.Duration, error) { return otherNodes.sign(t, other.key, v) },
@@ -187,6 +240,17 @@ func TestSpeed(t *testing.T) {
 		})
 	}
 	t.Log(table.String())
+}
+
+// TestSpeedOfWatch compares signers that watch their chain with signers that have no RPC.
+func TestSpeedOfWatch(t *testing.T) {
+	if *votes == 0 {
+		t.Skip("only with -votes")
+	}
+	start := func(watch bool) signVote { return newSite(t, diskDir(t), 0).startOwn(t, watch) }
+	all := measure(t, []signVote{start(true), start(false)})
+	with, without := all[0][*votes/2], all[1][*votes/2]
+	t.Logf("median %v with the watch, %v without: %.2f times", with, without, float64(with)/float64(without))
 }
 
 // diskDir returns an empty directory on a disk.

@@ -89,3 +89,15 @@ tests:
             exp_annotations:
               summary: "Decisions for hub are slow"
               description: "Votes may come too late for their block. Check the disks and the network."
+  - interval: 1m
+    input_series:
+      - {series: 'baton_validator_problem{job="validator", instance="a", reason="foreign_signature"}', values: '0x9 1x30'}
+    alert_rule_test:
+      - {alertname: ValidatorOtherSigner, eval_time: 8m}
+      - alertname: ValidatorOtherSigner
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: validator, reason: foreign_signature, severity: critical}
+            exp_annotations:
+              summary: "Another signer has used the key of validator: foreign_signature"
+              description: "Stop it and delete its key. `baton-validator status` has the place."

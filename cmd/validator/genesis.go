@@ -1,0 +1,69 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/baton-ha/baton/cmd/validator/signstate"
+)
+
+// readGenesis returns the chain id and the beginning in a genesis file of CometBFT or of the Cosmos SDK.
+func readGenesis(path string) (string, *signstate.Genesis, error) {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return "", nil, err
+	}
+	var file struct {
+		ID     string      `json:"chain_id"`
+		Height json.Number `json:"initial_height"`
+		Time   time.Time   `json:"genesis_time"`
+	}
+	err = json.Unmarshal(data, &file)
+	height, badHeight := cmp.Or(file.Height, "1").Int64()
+	g := &signstate.Genesis{Height: max(height, 1), Time: file.Time.UnixNano()}
+	if err != nil || badHeight != nil || height < 0 || file.ID == "" || !file.Time.Equal(time.Unix(0, g.Time)) {
+		return "", nil, fmt.Errorf("%s is no genesis file with a chain_id and a genesis_time", path)
+	}
+	return file.ID, g, nil
+}
+
+// started reports whether a node has a block of the chain that begins with g, or a vote of the validator. A node of
+// another chain id waits for its upgrade, and is not asked again. started returns errNoRPC if no node answers.
+func (r *chainReader) started(ctx context.Context, g *signstate.Genesis) (bool, error) {
+	var started, answered bool
+	var urls []string
+	for _, url := range r.urls {
+		node, err := readSync(ctx, url, r.chain)
+		if errors.Is(err, errOtherChain) {
+			answered = true
+			continue
+		}
+		urls = append(urls, url)
+		switch {
+		case err != nil:
+		case node.Height > 0 && (node.Earliest < g.Height || node.EarliestTime.UnixNano() < g.Time):
+			return false, fmt.Errorf("%s has blocks from before this genesis file: check the file, and stop all "+
+				"nodes of the earlier chain", url)
+		case node.Height > 0:
+			started = true
+		default:
+			t, err := r.tipOf(ctx, url) // fails while the node looks for blocks
+			if err == nil && t.block == 0 && t.now.Height != g.Height {
+				return false, fmt.Errorf("%s begins at height %d, and this genesis file at %d", url, t.now.Height,
+					g.Height)
+			}
+			answered = answered || err == nil
+			started = started || t.block > 0 || t.vote != signstate.Place{}
+		}
+	}
+	r.urls = urls
+	if !started && !answered {
+		return false, errNoRPC
+	}
+	return started, nil
+}

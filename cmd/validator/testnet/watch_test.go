@@ -1,0 +1,155 @@
+//go:build linux
+
+package testnet
+
+import (
+	"encoding/binary"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
+	"github.com/cometbft/cometbft/types"
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// withOldLink returns a testnet whose old node reaches the others only through a network of its own.
+func withOldLink(t *testing.T) (*testnet, *network) {
+	t.Helper()
+	n := newTestnet(t, "kvstore", build(t, signer))
+	link, ip := &network{cut: map[string]chan struct{}{}}, n.ip(validators-1)
+	n.alone = n.node(t, validators-1, link.connect(t, ip, n.nodes[:validators]), "--p2p.laddr", "tcp://"+ip+":26655")
+	return n, link
+}
+
+// field returns a nested field of a protobuf message, or nil. The types of the log would need CometBFT's p2p modules.
+func field(message []byte, path ...protowire.Number) []byte {
+	for len(path) > 0 {
+		number, _, length := protowire.ConsumeField(message)
+		switch {
+		case length < 0:
+			return nil
+		case number == path[0]:
+			message, _ = protowire.ConsumeBytes(message[protowire.SizeTag(number):])
+			path = path[1:]
+		default:
+			message = message[length:]
+		}
+	}
+	return message
+}
+
+// oldVotes returns the votes of the old node from its write-ahead log, also those that no other node has accepted.
+func (n *testnet) oldVotes(t *testing.T) map[place]string {
+	t.Helper()
+	log, err := os.ReadFile(filepath.Join(n.home(validators-1), "data", "cs.wal", "wal"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	votes := map[place]string{}
+	const header = 8 // checksum and length
+	for len(log) >= header {
+		end := header + int(binary.BigEndian.Uint32(log[4:]))
+		if end > len(log) {
+			break
+		}
+		info := field(log[header:end], 2, 2) // TimedWALMessage.msg.msg_info
+		peer, vote := field(info, 2), field(info, 1, 6, 1)
+		log = log[end:]
+		if v := new(cmtproto.Vote); peer == nil && vote != nil && v.Unmarshal(vote) == nil {
+			v.Timestamp = time.Time{}
+			votes[place{v.Height, int64(v.Round), int64(v.Type) + 1}] = string(types.VoteSignBytes(n.witness.chain, v))
+		}
+	}
+	return votes
+}
+
+// closes requires that the machines stop at a vote of the old node, and then stops that node. It logs whether that was
+// in time, which is a matter of chance.
+func (n *testnet) closes(t *testing.T, machines ...*machine) {
+	t.Helper()
+	var foreign, last place
+	for _, m := range machines {
+		_, err := fmt.Sscanf(m.reports(t, "foreign_signature", ""),
+			"chain "+n.witness.chain+": another signer has used the key at %d/%d/%d", &foreign[0], &foreign[1],
+			&foreign[2])
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	closed := machines[0].status().Chains[0].Height
+	until(t, "the nodes go on", func() bool { return height(machines[0].ip) > max(closed, foreign[0])+1 })
+	n.alone.end(syscall.SIGKILL)
+	old, conflicts := n.oldVotes(t), map[place]bool{}
+	for _, s := range n.witness.all() {
+		if slices.Compare(s.place[:], last[:]) > 0 {
+			last = s.place
+		}
+		if message, ok := old[s.place]; ok && message != s.message {
+			conflicts[s.place] = true
+		}
+	}
+	t.Logf("closed by the vote at %v; the cluster's last signature is at %v; %d conflicting votes", foreign, last,
+		len(conflicts))
+	if old[foreign] == "" || last[0] > closed {
+		t.Errorf("the old node has not made this vote, or the cluster has signed after the alarm at height %d", closed)
+	}
+}
+
+// TestWatchOutAndBack: the operator takes an export back, and leaves the old node running, which has not caught up yet.
+func TestWatchOutAndBack(t *testing.T) {
+	t.Parallel()
+	n, link := withOldLink(t)
+	n.moveIn(t)
+	m := n.machines[0]
+	m.command(t, "export", "--state", n.oldState())
+	connect := link.cutOff(n.ip(validators - 1))
+	n.alone.start(t)
+	m.command(t, "import", "--state", n.oldState())
+	connect()
+	n.closes(t, n.machines...)
+}
+
+// TestWatchSlowOldNode: the old node signs during the import, but its votes are late. Then its link recovers.
+func TestWatchSlowOldNode(t *testing.T) {
+	t.Parallel()
+	n, link := withOldLink(t)
+	n.startAll(t)
+	link.jam.Store(int64(1500 * time.Millisecond))
+	until(t, "an import misses the old node", func() bool {
+		_, err := n.machines[0].try("import", "--state", n.oldState())
+		return err == nil
+	})
+	link.jam.Store(0)
+	n.closes(t, n.machines...)
+}
+
+// TestWatchReturningMajority: the operator has started one node without an export, and two machines boot again.
+func TestWatchReturningMajority(t *testing.T) {
+	t.Parallel()
+	n := newTestnet(t, "kvstore", build(t, signer))
+	n.moveIn(t)
+	for _, m := range n.machines {
+		m.both(func(s *service) { s.end(syscall.SIGKILL) })
+	}
+	next := height(n.ip(0)) + 3
+	writeJSON(t, n.oldState(), map[string]any{"height": fmt.Sprint(next), "round": 0, "step": 0})
+	n.alone.start(t)
+	until(t, "the chain reaches the file", func() bool { return height(n.ip(0)) >= next })
+	n.signs(t, "on one machine again")
+	back := n.machines[1:]
+	for _, m := range back {
+		m.both(func(s *service) { s.start(t) })
+	}
+	n.closes(t, back...)
+	n.caughtUp(t, back[0])
+	until(t, "the last votes of the old node have passed, and the import succeeds", func() bool {
+		_, err := back[0].try("import", "--from-chain")
+		return err == nil
+	})
+	n.signs(t, "after the alarm")
+}

@@ -1,0 +1,202 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cometbft/cometbft/crypto/ed25519"
+	cmtjson "github.com/cometbft/cometbft/libs/json"
+	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
+	"github.com/cometbft/cometbft/types"
+)
+
+// watched is a machine whose RPC shows the blocks that the test chooses.
+type watched struct {
+	*host
+	key  ed25519.PrivKey
+	node *fakeNode
+	rpc  *httptest.Server
+
+	mu       sync.Mutex
+	newest   *types.Commit
+	evidence types.EvidenceList // in the newest block
+}
+
+// newWatched starts a machine that signs above height 7.
+func newWatched(t *testing.T) *watched {
+	t.Helper()
+	w := &watched{key: ed25519.GenPrivKey(), node: newFakeNode(t), newest: &types.Commit{}}
+	w.rpc = httptest.NewServer(w)
+	t.Cleanup(w.rpc.Close)
+	w.host = newHost(t, w.key, chainConfig{
+		ID: chain, Node: w.node.address(), RPC: []string{w.rpc.URL}, MaxSilence: "1h",
+	})
+	w.start()
+	w.open(7)
+	return w
+}
+
+func (w *watched) open(height int64) {
+	w.t.Helper()
+	w.prints("from now on", "import", "--force", "--state", w.state(w.key, chain, height))
+}
+
+func (w *watched) restart() {
+	w.start()
+	w.node.link = nil
+}
+
+func (w *watched) ServeHTTP(out http.ResponseWriter, r *http.Request) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch r.URL.Path {
+	case "/status":
+		_, _ = fmt.Fprintf(out, `{"result": {"node_info": {"network": %q}, "sync_info": {"catching_up": true,
+			"earliest_block_height": "%d", "latest_block_height": "%[2]d"}}}`, chain, w.newest.Height)
+	case "/commit":
+		header := &types.Header{EvidenceHash: w.evidence.Hash()}
+		text, _ := cmtjson.Marshal(types.SignedHeader{Header: header, Commit: w.newest})
+		_, _ = fmt.Fprintf(out, `{"result": {"signed_header": %s}}`, text)
+	case "/block":
+		text, _ := cmtjson.Marshal(types.EvidenceData{Evidence: w.evidence})
+		_, _ = fmt.Fprintf(out, `{"result": {"block": {"evidence": %s}}}`, text)
+	}
+}
+
+// precommit signs outside of the cluster.
+func (w *watched) precommit(height int64, id cmtproto.BlockID) *types.Vote {
+	w.t.Helper()
+	v := vote(cmtproto.PrecommitType, height, id, 0)
+	v.Timestamp = time.Now().UTC()
+	v.ValidatorAddress = w.key.PubKey().Address()
+	var err error
+	v.Signature, err = w.key.Sign(types.VoteSignBytes(chain, v))
+	must(w.t, err)
+	signed, err := types.VoteFromProto(v)
+	must(w.t, err)
+	return signed
+}
+
+// own returns a precommit that the cluster has signed.
+func (w *watched) own(height int64) *types.Vote {
+	w.t.Helper()
+	v := w.precommit(height, block(1))
+	if failed := w.node.vote(w.t, chain, v.ToProto()); failed != nil {
+		w.t.Fatal(failed)
+	}
+	return v
+}
+
+func commitOf(v *types.Vote) *types.Commit {
+	return &types.Commit{Height: v.Height, BlockID: v.BlockID, Signatures: []types.CommitSig{v.CommitSig()}}
+}
+
+// show waits until the signer has judged a block. Its height must differ from that of the block before.
+func (w *watched) show(v *types.Vote, evidence ...types.Evidence) {
+	w.t.Helper()
+	w.mu.Lock()
+	w.newest = commitOf(v)
+	w.evidence = evidence
+	w.mu.Unlock()
+	w.until("the block is read", func(s statusAnswer) bool { return s.Chains[0].Watched == v.Height })
+}
+
+func (h *host) genesis(id string, height int64, at time.Time) string {
+	path := filepath.Join(h.t.TempDir(), "genesis.json")
+	write(h.t, path, fmt.Sprintf(`{"chain_id": %q, "initial_height": %d, "genesis_time": %q}`, id, height,
+		at.Format(time.RFC3339Nano)))
+	return path
+}
+
+func TestFirstForeignSignatureCloses(t *testing.T) {
+	t.Parallel()
+	w := newWatched(t)
+	for height := range int64(5) {
+		w.own(8 + height)
+	}
+	foreign := w.precommit(8, block(1)) // only the time differs
+	w.show(foreign)
+	w.node.answers(t, "another signer", 13, 1)
+	w.show(w.precommit(7, block(1)))
+	w.restart()
+	w.reports(reasonForeign, verdictCritical, "at 8/0/3")
+	w.open(13)
+	w.show(foreign)
+	w.own(14)
+
+	w.show(w.precommit(15, cmtproto.BlockID{}))
+	w.node.answers(t, "another signer", 15, 1)
+	w.fails("another signer has voted at 15/0/3", "export", "--out", t.TempDir())
+}
+
+func TestLyingRPC(t *testing.T) {
+	t.Parallel()
+	w := newWatched(t)
+	first, second := w.own(8), w.own(9)
+	w.own(10)
+	w.own(11)
+	w.show(first)
+	w.restart()
+	w.show(second)
+	w.show(first)
+	moved, ancient := second.Copy(), second.Copy()
+	moved.Height = 1 << 60
+	ancient.Timestamp = time.Time{}.Add(-time.Hour)
+	w.show(moved)
+	w.show(ancient)
+	forged := first.Copy()
+	forged.BlockID = types.BlockID{}
+	w.show(w.own(12), &types.DuplicateVoteEvidence{VoteA: first, VoteB: second}, &types.DuplicateVoteEvidence{},
+		&types.DuplicateVoteEvidence{VoteA: first, VoteB: first},
+		&types.DuplicateVoteEvidence{VoteA: first, VoteB: forged})
+	w.prints("OK", "status")
+
+	w.own(50)
+	w.reports(reasonUnwatched, verdictWarning, "behind, at block 12")
+	w.rpc.Close()
+	w.reports(reasonUnwatched, verdictWarning, "no RPC answers")
+	w.own(51)
+}
+
+func TestEvidence(t *testing.T) {
+	t.Parallel()
+	w := newWatched(t)
+	own := w.own(8)
+	w.show(own, &types.DuplicateVoteEvidence{VoteA: w.precommit(5, block(1)), VoteB: w.precommit(5, block(2))})
+	w.reports(reasonEvidence, verdictCritical, "at 5/0/3")
+	w.show(w.own(9), &types.LightClientAttackEvidence{
+		ConflictingBlock: &types.LightBlock{
+			SignedHeader: &types.SignedHeader{Header: &types.Header{}, Commit: commitOf(w.precommit(6, block(2)))},
+		},
+		ByzantineValidators: []*types.Validator{types.NewValidator(w.key.PubKey(), 1)},
+	})
+	w.reports(reasonEvidence, verdictCritical, "at 6/0/3")
+	w.show(w.own(10), &types.DuplicateVoteEvidence{VoteA: own, VoteB: w.precommit(8, block(2))})
+	w.node.answers(t, "another signer", 11, 1)
+}
+
+// TestVotesFromBeforeReset: they are valid on the new chain, and above its newest place.
+func TestVotesFromBeforeReset(t *testing.T) {
+	t.Parallel()
+	w := newWatched(t)
+	running := w.genesis(chain, 1, time.Now())
+	old := w.own(8)
+	next := w.genesis(chain, 1, time.Now())
+	w.fails("it asks for 8", "import", "--reset", "--genesis", next)
+	w.restart()
+	w.fails("--reset needs --genesis", "import", "--reset", "--from-chain")
+	w.fails("Add --force", "import", "--genesis", next)
+	w.fails("--genesis FILE --reset", "import", "--force", "--genesis", next)
+	w.fails("genesis_time must be after", "import", "--reset", "--genesis", running)
+	w.prints("above height/round/step 1/0/0", "import", "--reset", "--genesis", next)
+	w.prints("nothing was changed", "import", "--reset", "--genesis", next)
+	w.show(old)
+	w.own(1)
+	w.show(w.precommit(2, block(1)))
+	w.node.answers(t, "another signer", 2, 1)
+}
