@@ -176,7 +176,7 @@ func TestAgainstNaiveModel(t *testing.T) {
 	}
 }
 
-// TestStateFitsIntoTheRegister: MaxChains chains with the longest ids and the largest places have less than the 4 KiB of
+// TestStateFitsIntoTheRegister: fourteen chains with the longest ids and the largest places have less than the 4 KiB of
 // a register.
 func TestStateFitsIntoTheRegister(t *testing.T) {
 	var state []byte

@@ -64,7 +64,9 @@ func ImportRequest(state []byte, chain string, key Key, last Place, since int64)
 
 // lowerRequest is like ImportRequest, but replaces an imported place that is higher (M12).
 func lowerRequest(state []byte, chain string, key Key, last Place, since int64) []byte {
-	return request(opLower, Chain{ID: chain, Key: key, Moves: movesOf(state, chain), Since: since, Entries: imported(last)})
+	return request(opLower, Chain{
+		ID: chain, Key: key, Moves: movesOf(state, chain), Since: since, Entries: imported(last),
+	})
 }
 
 // ExportRequest closes a chain. Nothing is signed any more until the next import. An import that has begun

@@ -99,7 +99,7 @@ func (s *site) startSigners(t *testing.T, performance int, rpc ...string) (machi
 			s.network.forwardElection(t, m.ip, s.ips)
 		}
 		m.configure(t, speedChain, "tcp://"+m.ip+":26659", s.keyFile(), election)
-		m.edit(t, func(_, chain map[string]any) { chain["rpc"] = rpc })
+		m.edit(t, func(_, chain map[string]any) { chain["rpc"] = append([]string{}, rpc...) })
 		m.signer = s.start(t, m.id, build(t, signer), "run", "--config", m.config())
 	}
 	return machines

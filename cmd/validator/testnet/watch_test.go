@@ -143,6 +143,9 @@ func TestWatchReturningMajority(t *testing.T) {
 	n.signs(t, "on one machine again")
 	back := n.machines[1:]
 	for _, m := range back {
+		m.edit(t, func(_, chain map[string]any) { // as the guide advises
+			chain["rpc"] = append(chain["rpc"].([]any), "http://"+n.ip(0)+":26657")
+		})
 		m.both(func(s *service) { s.start(t) })
 	}
 	n.closes(t, back...)
