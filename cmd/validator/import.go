@@ -62,7 +62,9 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	if err != nil {
 		return err
 	}
-	in := signstate.Import{Chain: chain.ID, Key: keyOf(chain.key), Genesis: genesis, Time: time.Now().UnixNano()}
+	in := signstate.Import{
+		Chain: chain.ID, Key: keyOf(chain.key), Genesis: genesis, Time: time.Now().UnixNano(), Quiet: chain.maxSilence,
+	}
 	if in.File, err = i.newestFile(cmd, chain); err != nil {
 		return err
 	}

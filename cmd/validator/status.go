@@ -241,7 +241,7 @@ func (s *statusAnswer) examineWatch(v *validator, chain signstate.Chain, idle bo
 			watched = true
 		}
 	}
-	if since := time.Unix(0, chain.Since); !chain.Imported() && time.Until(since) > 0 {
+	if since := time.Unix(0, chain.Since); time.Until(since) > v.maxSilence {
 		watched = false
 		why = "its import has the future time " + since.UTC().Format(time.RFC3339)
 	}

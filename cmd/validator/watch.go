@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -94,11 +93,15 @@ func (w *watcher) readHeight(ctx context.Context, height int64) error {
 		return err
 	}
 	for _, evidence := range all {
-		if votes := w.accused(evidence); votes != nil {
+		votes := w.accused(evidence)
+		if len(votes) == 0 {
+			continue
+		}
+		if len(votes) > 1 { // an RPC can present any single vote as an attack on a light client
 			w.noteEvidence(votes[0].Place, height)
-			if err := w.judge(ctx, votes...); err != nil {
-				return err
-			}
+		}
+		if err := w.judge(ctx, votes...); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -170,9 +173,7 @@ func (w *watcher) accused(evidence types.Evidence) []signstate.Entry {
 		e.ConflictingBlock.Commit == nil {
 		return nil
 	}
-	address := w.chain.key.PubKey().Address()
-	own := func(v *types.Validator) bool { return v != nil && bytes.Equal(v.Address, address) }
-	if vote, ok := w.precommit(e.ConflictingBlock.Commit); ok && slices.ContainsFunc(e.ByzantineValidators, own) {
+	if vote, ok := w.precommit(e.ConflictingBlock.Commit); ok {
 		return []signstate.Entry{vote}
 	}
 	return nil

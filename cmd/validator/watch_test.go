@@ -96,6 +96,13 @@ func commitOf(v *types.Vote) *types.Commit {
 	return &types.Commit{Height: v.Height, BlockID: v.BlockID, Signatures: []types.CommitSig{v.CommitSig()}}
 }
 
+func (w *watched) attack(v *types.Vote) types.Evidence {
+	return &types.LightClientAttackEvidence{
+		ConflictingBlock:    &types.LightBlock{SignedHeader: &types.SignedHeader{Commit: commitOf(v)}},
+		ByzantineValidators: []*types.Validator{types.NewValidator(w.key.PubKey(), 1)},
+	}
+}
+
 // show waits until the signer has judged a block. Its height must differ from that of the block before.
 func (w *watched) show(v *types.Vote, evidence ...types.Evidence) {
 	w.t.Helper()
@@ -152,7 +159,7 @@ func TestLyingRPC(t *testing.T) {
 	forged := first.Copy()
 	forged.BlockID = types.BlockID{}
 	w.show(w.own(12), &types.DuplicateVoteEvidence{VoteA: first, VoteB: second}, &types.DuplicateVoteEvidence{},
-		&types.DuplicateVoteEvidence{VoteA: first, VoteB: first},
+		&types.DuplicateVoteEvidence{VoteA: first, VoteB: first}, w.attack(first),
 		&types.DuplicateVoteEvidence{VoteA: first, VoteB: forged})
 	w.prints("OK", "status")
 
@@ -169,15 +176,11 @@ func TestEvidence(t *testing.T) {
 	own := w.own(8)
 	w.show(own, &types.DuplicateVoteEvidence{VoteA: w.precommit(5, block(1)), VoteB: w.precommit(5, block(2))})
 	w.reports(reasonEvidence, verdictCritical, "at 5/0/3")
-	w.show(w.own(9), &types.LightClientAttackEvidence{
-		ConflictingBlock: &types.LightBlock{
-			SignedHeader: &types.SignedHeader{Header: &types.Header{}, Commit: commitOf(w.precommit(6, block(2)))},
-		},
-		ByzantineValidators: []*types.Validator{types.NewValidator(w.key.PubKey(), 1)},
-	})
-	w.reports(reasonEvidence, verdictCritical, "at 6/0/3")
 	w.show(w.own(10), &types.DuplicateVoteEvidence{VoteA: own, VoteB: w.precommit(8, block(2))})
 	w.node.answers(t, "another signer", 11, 1)
+	w.open(11)
+	w.show(w.own(12), w.attack(w.precommit(12, block(2))))
+	w.node.answers(t, "another signer", 13, 1)
 }
 
 // TestVotesFromBeforeReset: they are valid on the new chain, and above its newest place.
@@ -186,13 +189,15 @@ func TestVotesFromBeforeReset(t *testing.T) {
 	w := newWatched(t)
 	running := w.genesis(chain, 1, time.Now())
 	old := w.own(8)
-	next := w.genesis(chain, 1, time.Now())
+	next := w.genesis(chain, 1, time.Now().Add(time.Hour)) // the watch does not wait for this time
 	w.fails("it asks for 8", "import", "--reset", "--genesis", next)
 	w.restart()
 	w.fails("--reset needs --genesis", "import", "--reset", "--from-chain")
-	w.fails("Add --force", "import", "--genesis", next)
+	w.fails("Add --force", "import", "--genesis", running)
 	w.fails("--genesis FILE --reset", "import", "--force", "--genesis", next)
 	w.fails("genesis_time must be after", "import", "--reset", "--genesis", running)
+	w.fails("less than 1h0m0s ago", "import", "--reset", "--genesis", next)
+	w.edit(func(c *config) { c.Chains[0].MaxSilence = "1ns" })
 	w.prints("above height/round/step 1/0/0", "import", "--reset", "--genesis", next)
 	w.prints("nothing was changed", "import", "--reset", "--genesis", next)
 	w.show(old)

@@ -1,6 +1,7 @@
 package signstate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -89,7 +90,8 @@ func (s *State) add(i int, ask Chain) error {
 // open replaces the chain by an import, which ends an alarm.
 func (c *Chain) open(ask Chain) {
 	ask.floor = ask.Newest()
-	ask.Since = max(ask.Since, c.Since)
+	ask.Since = max(ask.Since, min(c.Since, c.LastVote)) // covers all votes from before a reset
+	ask.genesis = cmp.Or(ask.genesis, c.genesis)
 	ask.LastVote = c.LastVote
 	*c = ask
 }

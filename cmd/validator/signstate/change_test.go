@@ -210,7 +210,7 @@ func TestStateFitsIntoTheRegister(t *testing.T) {
 	for step := Propose; step <= Precommit; step++ {
 		err = errors.Join(err, change(SignRequest("cosmoshub-4", key, 1, entry(25_000_001, 0, step, 'a'))))
 	}
-	if err != nil || len(state) > 190 {
+	if err != nil || len(state) > 198 {
 		t.Errorf("an ordinary chain takes %d bytes: %v", len(state), err)
 	}
 }

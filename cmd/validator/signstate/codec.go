@@ -22,7 +22,7 @@ var (
 //	number of imports and exports (uvarint)
 //	claim: height, round, machine (uvarint)
 //	imported place, foreign place: height, round (uvarint), step (1 byte)
-//	time of the import, time of the last vote (8 bytes each, big-endian)
+//	time of the import, of the genesis file, of the last vote (8 bytes each, big-endian)
 //	number of entries (1 byte)
 //	each entry: height, round (uvarint), step (1 byte), hash (32 bytes), time (8 bytes, big-endian)
 //	if the first entry is an import, which is then the only one: height, round, step of the last signature here
@@ -157,6 +157,7 @@ func appendChain(b []byte, c Chain) []byte {
 	b = binary.AppendUvarint(b, uint64(c.Claim.By))
 	b = appendPlace(appendPlace(b, c.floor), c.Foreign)
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Since))
+	b = binary.BigEndian.AppendUint64(b, uint64(c.genesis))
 	b = binary.BigEndian.AppendUint64(b, uint64(c.LastVote))
 	b = append(b, byte(len(c.Entries)))
 	for _, e := range c.Entries {
@@ -180,6 +181,7 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 	c.floor = r.place()
 	c.Foreign = r.place()
 	c.Since = int64(r.uint64())
+	c.genesis = int64(r.uint64())
 	c.LastVote = int64(r.uint64())
 	n := int(r.byte())
 	if c.ID == "" || len(c.ID) > MaxChainID || n < 1 || n > kept {

@@ -66,7 +66,7 @@ func falseAlarms(t *testing.T, off rules) (alarms int) {
 		for now := range int64(300) {
 			c := r.chain()
 			states = append(states, c)
-			next := voteAt(c.Newest().Height+1+random.Int64N(2), byte(1+random.IntN(2)), now+random.Int64N(50))
+			next := voteAt(c.Newest().Height+1+random.Int64N(2), byte(1+random.IntN(2)), now+random.Int64N(3))
 			switch random.IntN(30) {
 			case 0:
 				m = &Memory{rules: off}
@@ -77,7 +77,8 @@ func falseAlarms(t *testing.T, off rules) (alarms int) {
 			case 3:
 				r.must(r.do(ImportRequest(r.state, "hub", key, next.Place, now)))
 			case 4, 5:
-				if _, err := r.imports(Import{Genesis: &Genesis{1, next.Time, true}, Time: now}); err != nil {
+				_, err := r.imports(Import{Genesis: &Genesis{1, next.Time, true}, Time: now})
+				if err != nil && !errors.Is(err, ErrStarted) {
 					r.refuses(ErrSameGenesis, err)
 				}
 			case 6, 7:

@@ -31,7 +31,7 @@ type Genesis struct {
 func (r rules) genesisRequest(i Import, have Chain, state []byte) ([]byte, error) {
 	g := i.Genesis
 	last := Place{Height: g.Height}
-	since := max(i.Time, g.Time)
+	ask := Chain{ID: i.Chain, Key: i.Key, Since: i.Time, genesis: g.Time, Entries: imported(last)}
 	known := max(have.Since, have.LastVote)
 	switch {
 	case i.Sight == nil && i.Asked > g.Height:
@@ -42,21 +42,25 @@ func (r rules) genesisRequest(i Import, have Chain, state []byte) ([]byte, error
 	case !g.Reset && last.Compare(Later(have.Newest(), have.Foreign)) < 0:
 		return nil, fmt.Errorf("%w: it is at %v. %s", ErrNeedsReset, have.Newest(), resetAdvice)
 	case !g.Reset:
-		return ImportRequest(state, i.Chain, i.Key, last, since), nil
+		ask.Moves = movesOf(state, i.Chain) | 1
+		return request(opImport, ask), nil
 	case len(have.Entries) == 0:
 		return nil, fmt.Errorf("%w: the cluster has no state to give up, so leave out --reset", ErrNotImported)
-	case g.Time <= known && !r.anyGenesis:
-		return nil, fmt.Errorf("%w: its genesis_time must be after %s, the last vote or import here", ErrSameGenesis,
-			time.Unix(0, known).UTC().Format(time.RFC3339Nano))
+	case (g.Time <= known || g.Time == have.genesis) && !r.anyGenesis:
+		return nil, fmt.Errorf("%w: its genesis_time must be after %s, the last vote or import here, and not "+
+			"that of the file before", ErrSameGenesis, time.Unix(0, known).UTC().Format(time.RFC3339Nano))
+	case have.LastVote > i.Time-int64(i.Quiet):
+		return nil, fmt.Errorf("%w: the cluster has voted at %v less than %v ago. Stop the nodes of the earlier chain "+
+			"on all machines, and wait that long", ErrStarted, have.LastSigned(), i.Quiet)
 	case i.Sight != nil:
 		if err := i.check(Chain{}, true); err != nil {
 			return nil, err
 		}
-		last = r.lastPlace(i)
+		ask.Entries = imported(r.lastPlace(i))
 	}
-	return request(opReset, Chain{
-		ID: i.Chain, Key: i.Key, Moves: have.Moves, Since: since, Entries: imported(last), earlier: have.Newest(),
-	}), nil
+	ask.Moves = have.Moves
+	ask.earlier = have.Newest()
+	return request(opReset, ask), nil
 }
 
 // reset opens the chain at any place, if nothing was signed, imported or exported since the request was made. It counts

@@ -3,6 +3,7 @@ package signstate
 import (
 	"errors"
 	"fmt"
+	"time"
 )
 
 var (
@@ -47,6 +48,8 @@ type Import struct {
 	Genesis *Genesis
 	// Time is the beginning of the import in Unix nanoseconds.
 	Time int64
+	// Quiet is the time without a vote after which a chain may be reset.
+	Quiet time.Duration
 }
 
 // Request returns the request that opens the chain, or nil if the import would change nothing (M10 to M12). before is

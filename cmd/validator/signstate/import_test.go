@@ -114,8 +114,8 @@ func TestImport(t *testing.T) {
 		{"it goes on higher", signed, Import{Genesis: &Genesis{Height: 5000}}, "5000/0/0", nil},
 		{"its height was signed", signed, Import{Genesis: &Genesis{Height: 104}}, "", ErrNeedsReset},
 		{"a reset of nothing", empty, Import{Genesis: reset}, "", ErrNotImported},
-		{"a late reset", signed, Import{Genesis: reset, Sight: &Sight{Height: 9, Fresh: 6}}, "9/0/0", nil},
-		{"a reset beside a signer", signed, Import{Genesis: reset, Sight: running(108)}, "", ErrOtherSigner},
+		{"a late reset", signed, Import{Genesis: reset, Time: 999, Sight: &Sight{Height: 9, Fresh: 6}}, "9/0/0", nil},
+		{"a reset beside a signer", signed, Import{Genesis: reset, Time: 999, Sight: running(108)}, "", ErrOtherSigner},
 		{"a place that may be true", at(111), Import{Sight: running(104)}, "unchanged", nil},
 	} {
 		r := &register{t: t}

@@ -67,9 +67,11 @@ type Chain struct {
 	earlier Place
 	// floor is the imported place. Other signers may have signed up to it.
 	floor Place
-	// Since is the time of the import in Unix nanoseconds, or that of its genesis file if that is later. An older vote
-	// may belong to an earlier chain with the same id.
+	// Since is the time of the import in Unix nanoseconds. An older vote may belong to an earlier chain with the same
+	// id.
 	Since int64
+	// genesis is the time of the last genesis file that was imported, or zero.
+	genesis int64
 	// LastVote is the greatest time of any vote that was decided here, or zero.
 	LastVote int64
 	// Foreign is the place of the signature that has closed the chain (M13), or zero.

@@ -53,6 +53,7 @@ func TestUpgrade(t *testing.T) {
 	stop()
 	publish(1)
 	l.refuses(t, "--genesis FILE --reset", "import", "--force", "--genesis", path)
+	l.edit(t, func(config, _ map[string]any) { config["chains"].([]any)[1].(map[string]any)["max_silence"] = "1ns" })
 	l.command(t, "import", "--genesis", path, "--reset")
 	begin()
 }
