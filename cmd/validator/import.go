@@ -160,6 +160,9 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 		case errors.Is(err, errNoRPC):
 			return nil, fmt.Errorf("%w, and its genesis_time has passed. Add --force if the key has never signed on "+
 				"this chain, or name a node with --rpc", err)
+		case err == nil && !started && g.Time <= in.Time:
+			return nil, report(cmd, "warning: the genesis_time has passed, and no RPC has a block of this chain. If "+
+				"the key has voted on it, run `baton-validator export --chain-id %s --out DIR` now", chain.ID)
 		case !started:
 			return nil, err
 		}

@@ -186,7 +186,7 @@ func (s *statusAnswer) examineChain(v *validator, state signstate.State, known b
 	out := chainStatus{
 		ID: v.ID, Open: chain.Open(), OtherKey: chain.Open() && chain.Key != keyOf(v.key),
 		Last: chain.Newest().String(), Height: chain.LastSigned().Height, Round: chain.LastSigned().Round,
-		Silence: silence.Seconds(), Idle: v.idle(state),
+		Silence: silence.Seconds(), Idle: v.idle(state) && v.latest().Height == 0,
 	}
 	out.Watched = s.examineWatch(v, chain, out.Idle)
 	why := "no node is connected here"
@@ -251,7 +251,7 @@ func (s *statusAnswer) examineWatch(v *validator, chain signstate.Chain, idle bo
 	switch {
 	case chain.Alarmed():
 		s.add(reasonForeign, "chain %s: another signer has used the key at %v, so nothing is signed. Stop that signer "+
-			"and delete its key. Then run `baton-validator import --from-chain`", v.ID, chain.Foreign)
+			"and delete its key. Then run `baton-validator import --from-chain --chain-id %[1]s`", v.ID, chain.Foreign)
 	case chain.Open() && !idle && !watched:
 		s.add(reasonUnwatched, "chain %s: this machine would not notice another signer: %.300s", v.ID, why)
 	}

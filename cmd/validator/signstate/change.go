@@ -1,7 +1,6 @@
 package signstate
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -91,7 +90,6 @@ func (s *State) add(i int, ask Chain) error {
 func (c *Chain) open(ask Chain) {
 	ask.floor = ask.Newest()
 	ask.Since = max(ask.Since, min(c.Since, c.LastVote)) // covers all votes from before a reset
-	ask.genesis = cmp.Or(ask.genesis, c.genesis)
 	ask.LastVote = c.LastVote
 	*c = ask
 }

@@ -39,24 +39,28 @@ func (r rules) genesisRequest(i Import, have Chain, state []byte) ([]byte, error
 			ErrStarted, i.Asked)
 	case i.Sight == nil && have.Open() && have.Newest() == last:
 		return nil, nil
+	case i.Sight == nil && have.Open() && have.genesis != 0 && have.LastSigned() == Place{}: // replaces a draft
+		ask.Moves = have.Moves
+		return request(opLower, ask), nil
 	case !g.Reset && last.Compare(Later(have.Newest(), have.Foreign)) < 0:
 		return nil, fmt.Errorf("%w: it is at %v. %s", ErrNeedsReset, have.Newest(), resetAdvice)
-	case !g.Reset:
-		ask.Moves = movesOf(state, i.Chain) | 1
-		return request(opImport, ask), nil
-	case len(have.Entries) == 0:
+	case g.Reset && len(have.Entries) == 0:
 		return nil, fmt.Errorf("%w: the cluster has no state to give up, so leave out --reset", ErrNotImported)
-	case (g.Time <= known || g.Time == have.genesis) && !r.anyGenesis:
+	case g.Reset && (g.Time <= known || g.Time == have.genesis) && !r.anyGenesis:
 		return nil, fmt.Errorf("%w: its genesis_time must be after %s, the last vote or import here, and not "+
 			"that of the file before", ErrSameGenesis, time.Unix(0, known).UTC().Format(time.RFC3339Nano))
 	case have.LastVote > i.Time-int64(i.Quiet):
 		return nil, fmt.Errorf("%w: the cluster has voted at %v less than %v ago. Stop the nodes of the earlier chain "+
 			"on all machines, and wait that long", ErrStarted, have.LastSigned(), i.Quiet)
+	case !g.Reset:
+		ask.Moves = movesOf(state, i.Chain) | 1
+		return request(opImport, ask), nil
 	case i.Sight != nil:
 		if err := i.check(Chain{}, true); err != nil {
 			return nil, err
 		}
 		ask.Entries = imported(r.lastPlace(i))
+		ask.genesis = 0
 	}
 	ask.Moves = have.Moves
 	ask.earlier = have.Newest()

@@ -48,7 +48,7 @@ type Import struct {
 	Genesis *Genesis
 	// Time is the beginning of the import in Unix nanoseconds.
 	Time int64
-	// Quiet is the time without a vote after which a chain may be reset.
+	// Quiet is the time without a vote after which a genesis file may replace a chain.
 	Quiet time.Duration
 }
 

@@ -66,6 +66,10 @@ func TestImport(t *testing.T) {
 		signed(r)
 		at(1040)(r)
 	}
+	draft := func(r *register) {
+		_, err := r.imports(Import{Genesis: &Genesis{Height: 600, Time: 1000}})
+		r.must(err)
+	}
 	reset := &Genesis{Height: 1, Time: 1000, Reset: true}
 	halted := &Sight{Height: 110, Round: 2, Signature: Place{110, 1, Precommit}}
 	for _, x := range []struct {
@@ -111,7 +115,10 @@ func TestImport(t *testing.T) {
 		{"it was reset, no RPC", signed, Import{File: &Place{}, Asked: 9}, "", ErrSightBehind},
 		{"a genesis", empty, Import{Genesis: &Genesis{Height: 5000}}, "5000/0/0", nil},
 		{"it has started", empty, Import{Genesis: &Genesis{Height: 1}, Sight: running(104)}, "110/0/0", nil},
-		{"it goes on higher", signed, Import{Genesis: &Genesis{Height: 5000}}, "5000/0/0", nil},
+		{"it still votes", signed, Import{Genesis: &Genesis{Height: 900}, Time: 999, Quiet: 1000}, "", ErrStarted},
+		{"after a draft", draft, Import{Genesis: &Genesis{Height: 500}}, "500/0/0", nil},
+		{"below a file", at(600), Import{Genesis: &Genesis{Height: 500}}, "", ErrNeedsReset},
+		{"it goes on higher", signed, Import{Genesis: &Genesis{Height: 5000}, Time: 999}, "5000/0/0", nil},
 		{"its height was signed", signed, Import{Genesis: &Genesis{Height: 104}}, "", ErrNeedsReset},
 		{"a reset of nothing", empty, Import{Genesis: reset}, "", ErrNotImported},
 		{"a late reset", signed, Import{Genesis: reset, Time: 999, Sight: &Sight{Height: 9, Fresh: 6}}, "9/0/0", nil},

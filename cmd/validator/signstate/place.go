@@ -70,7 +70,7 @@ type Chain struct {
 	// Since is the time of the import in Unix nanoseconds. An older vote may belong to an earlier chain with the same
 	// id.
 	Since int64
-	// genesis is the time of the last genesis file that was imported, or zero.
+	// genesis is the time of the genesis file that has given the imported place, or zero.
 	genesis int64
 	// LastVote is the greatest time of any vote that was decided here, or zero.
 	LastVote int64
