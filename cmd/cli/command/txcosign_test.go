@@ -54,6 +54,7 @@ messages[1].note         "\x1b[2J\u202e"
 		root.SetIn(strings.NewReader(c.answer))
 		root.SetOut(&stdout)
 		root.SetErr(&stderr)
+		completeHelp(root)
 		err := root.ExecuteContext(t.Context())
 		after, errAfter := os.ReadFile(file)
 		if err := errors.Join(errBefore, errAfter); err != nil {
