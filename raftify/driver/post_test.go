@@ -81,16 +81,16 @@ func TestPostWhileClosing(t *testing.T) {
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
-	var wg sync.WaitGroup
+	var wg, posting sync.WaitGroup
 	for range 4 {
+		posting.Add(1)
+		called := sync.OnceFunc(posting.Done)
 		wg.Go(func() {
-			for n.Post(func(_ core.Instant, c *core.Core) { c.Status() }) { // until Post returns false
+			for n.Post(func(core.Instant, *core.Core) { called() }) { // until Post returns false
 			}
 		})
 	}
-	if _, err := n.WaitLeader(bounded(t)); err != nil {
-		t.Error(err)
-	}
+	posting.Wait()
 	n.Fail(errDisk)
 	wg.Wait()
 	<-n.Stopped()
