@@ -44,6 +44,8 @@ type BridgeResult struct {
 	Configs  []string `json:"configs"` // path of the config.json of each role
 	// Submitters has the address of each submitter. They need Ether for gas.
 	Submitters []string `json:"submitters"`
+	// Needs is set if other users may not read a config. It has the steps on the machines of those roles.
+	Needs []string `json:"needs,omitempty"`
 }
 
 // AddBridge adds a bridge to the files of a new cluster. The first one replaces the keys of the listeners and approvers
@@ -83,8 +85,11 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 		path := b.configPath(cfg.ID)
 		res.Configs = append(res.Configs, path)
 		mode := cfg.fileMode()
-		if old, err := os.Stat(path); err == nil {
+		if old, err := os.Stat(path); err == nil && cfg.private {
 			mode = old.Mode().Perm()
+		}
+		if cfg.secret() {
+			res.Needs = []string{accessHint(p.Name)}
 		}
 		err = errors.Join(err, replaceFile(path, cfg.Encode(), mode))
 	}

@@ -245,3 +245,38 @@ func TestWalletKeyFile(t *testing.T) {
 		t.Errorf("with another public key: %v", err)
 	}
 }
+
+func TestAddBridgeHidesTheKeysOfProviders(t *testing.T) {
+	for url, want := range map[string]os.FileMode{
+		"http://10.0.0.9:8545/":        0o644,
+		"https://rpc.example/v3/KEY":   0o600,
+		"https://rpc.example?key=KEY":  0o600,
+		"https://user:KEY@rpc.example": 0o600,
+	} {
+		for _, second := range []bool{false, true} { // a second bridge changes configs that all could read
+			dir := bridgeCluster(t)
+			opts := bridgeOptions(dir)
+			if second {
+				if _, err := baton.AddBridge(bridgeOptions(dir)); err != nil {
+					t.Fatal(err)
+				}
+				added := &deployment(&opts).Bridge
+				added.Name = "other"
+				added.ChainID++
+				added.Assets[0].Asset = "OTHER"
+			}
+			opts.Link.RPC = []string{url}
+			res, err := baton.AddBridge(opts)
+			if err != nil {
+				t.Fatal(err)
+			}
+			info, err := os.Stat(res.Configs[0])
+			if err != nil {
+				t.Fatal(err)
+			}
+			if info.Mode() != want || (res.Needs != nil) != (want == 0o600) {
+				t.Errorf("%s, second %t: mode %v, want %v; needs %q", url, second, info.Mode(), want, res.Needs)
+			}
+		}
+	}
+}

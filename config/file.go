@@ -34,10 +34,17 @@ func (c *Config) Encode() []byte {
 }
 
 // secret reports whether a copy of c must be hidden from other users. Only the operator can recognize a secret in the
-// section app or in a URL, so the mode of the original counts, too.
+// section app, so the mode of the original counts, too.
 func (c *Config) secret() bool {
 	return c.private || c.Raftify.Encrypt != "" && !isFile(c.Raftify.Encrypt) ||
-		strings.HasPrefix(c.Index.Database, "postgres")
+		strings.HasPrefix(c.Index.Database, "postgres") ||
+		slices.ContainsFunc(c.Bridges, func(b Bridge) bool { return slices.ContainsFunc(b.RPC, mayHaveKey) })
+}
+
+// mayHaveKey reports whether a URL has more than a host. Providers put their API keys into all other parts.
+func mayHaveKey(url string) bool {
+	_, rest, _ := strings.Cut(strings.TrimSuffix(url, "/"), "://")
+	return strings.ContainsAny(rest, "@/?")
 }
 
 // fileMode returns the mode for a copy of c.

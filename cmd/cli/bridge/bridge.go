@@ -249,6 +249,9 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			for _, need := range res.Needs {
+				warning += "on its machine a role needs " + need + "\n"
+			}
 			return output.Result(cmd, asJSON, res,
 				"contract %s of bridge %s is in block %d; start its roles with\n%s%s%s", res.Contract, res.Name,
 				res.Start, output.Lines(fmt.Sprintf("  %s run --config ", p.Program), res.Configs),
