@@ -1,4 +1,4 @@
-// Tests the page of the example's market as a new member uses it: `make market`, two tabs, and the button that kills.
+// Tests the page of the example's market as a visitor uses it: `make market`, two tabs, and the button that kills.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
