@@ -155,7 +155,7 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 	reader := newChainReader(chain, i.rpc)
 	if g := in.Genesis; g != nil {
 		switch started, err := reader.started(cmd.Context(), g); {
-		case errors.Is(err, errNoRPC) && (i.force || g.Reset || g.Time > in.Time):
+		case errors.Is(err, errNoRPC) && (i.force || g.Time > in.Time):
 			return nil, nil
 		case errors.Is(err, errNoRPC):
 			return nil, fmt.Errorf("%w, and its genesis_time has passed. Add --force if the key has never signed on "+

@@ -143,6 +143,9 @@ func (r rules) sign(c *Chain, ask Chain) error {
 func (c *Chain) doImport(ask Chain) error {
 	last, newest := ask.Newest(), Later(c.Newest(), c.Foreign)
 	ask.earlier = c.LastSigned()
+	if ask.genesis != 0 {
+		ask.earlier = newest
+	}
 	switch {
 	case ask.Moves != c.Moves|1:
 		return ErrMoved

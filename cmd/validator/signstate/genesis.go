@@ -33,16 +33,19 @@ func (r rules) genesisRequest(i Import, have Chain, state []byte) ([]byte, error
 	last := Place{Height: g.Height}
 	ask := Chain{ID: i.Chain, Key: i.Key, Since: i.Time, genesis: g.Time, Entries: imported(last)}
 	known := max(have.Since, have.LastVote)
+	draft := have.Open() && have.Imported() && have.genesis != 0
 	switch {
+	case have.Alarmed() && last.Compare(have.Foreign) < 0: // M14; the vote may be of the chain of this very file
+		return nil, fmt.Errorf("%w at %v. Stop that signer, and import with --from-chain", ErrForeign, have.Foreign)
 	case i.Sight == nil && i.Asked > g.Height:
 		return nil, fmt.Errorf("%w: it asks for %d. Stop it if it has an earlier chain, or name its RPC with --rpc",
 			ErrStarted, i.Asked)
-	case i.Sight == nil && have.Open() && have.Newest() == last:
+	case i.Sight == nil && have.Open() && have.Newest() == last && (!draft || have.genesis == g.Time):
 		return nil, nil
-	case i.Sight == nil && have.Open() && have.genesis != 0 && have.LastSigned() == Place{}: // replaces a draft
+	case i.Sight == nil && draft && last.Compare(have.earlier) >= 0:
 		ask.Moves = have.Moves
 		return request(opLower, ask), nil
-	case !g.Reset && last.Compare(Later(have.Newest(), have.Foreign)) < 0:
+	case !g.Reset && last.Compare(have.Newest()) < 0:
 		return nil, fmt.Errorf("%w: it is at %v. %s", ErrNeedsReset, have.Newest(), resetAdvice)
 	case g.Reset && len(have.Entries) == 0:
 		return nil, fmt.Errorf("%w: the cluster has no state to give up, so leave out --reset", ErrNotImported)

@@ -56,7 +56,7 @@ type Import struct {
 // the state at the beginning of the import, and now the state after Sight was taken.
 //
 // The errors are ErrOldFile, ErrOtherSigner, ErrAhead, ErrSightBehind, ErrNoEvidence, ErrImportDistance, ErrOld,
-// ErrKey, ErrMoved, ErrNeedsReset, ErrSameGenesis, ErrStarted, ErrNotImported, and those of Parse.
+// ErrKey, ErrMoved, ErrNeedsReset, ErrSameGenesis, ErrStarted, ErrNotImported, ErrForeign, and those of Parse.
 func (i Import) Request(before, now []byte) ([]byte, error) { return rules{}.request(i, before, now) }
 
 func (r rules) request(i Import, before, now []byte) ([]byte, error) {

@@ -67,8 +67,15 @@ func TestImport(t *testing.T) {
 		at(1040)(r)
 	}
 	draft := func(r *register) {
-		_, err := r.imports(Import{Genesis: &Genesis{Height: 600, Time: 1000}})
+		_, err := r.imports(Import{Genesis: &Genesis{Height: 600, Time: 1000}, Time: 999})
 		r.must(err)
+	}
+	alarmed := func(r *register) { r.must(r.do(AlarmRequest(r.chain(), *precommit(602)))) }
+	both := func(first, second func(*register)) func(*register) {
+		return func(r *register) {
+			first(r)
+			second(r)
+		}
 	}
 	reset := &Genesis{Height: 1, Time: 1000, Reset: true}
 	halted := &Sight{Height: 110, Round: 2, Signature: Place{110, 1, Precommit}}
@@ -117,6 +124,11 @@ func TestImport(t *testing.T) {
 		{"it has started", empty, Import{Genesis: &Genesis{Height: 1}, Sight: running(104)}, "110/0/0", nil},
 		{"it still votes", signed, Import{Genesis: &Genesis{Height: 900}, Time: 999, Quiet: 1000}, "", ErrStarted},
 		{"after a draft", draft, Import{Genesis: &Genesis{Height: 500}}, "500/0/0", nil},
+		{"another time than the draft", draft, Import{Genesis: &Genesis{600, 2000, false}}, "600/0/0", nil},
+		{"a draft after votes", both(signed, draft), Import{Genesis: &Genesis{Height: 500}}, "500/0/0", nil},
+		{"below those votes", both(signed, draft), Import{Genesis: &Genesis{Height: 104}}, "", ErrNeedsReset},
+		{"a draft hides no file", both(at(550), draft), Import{Genesis: &Genesis{Height: 500}}, "", ErrNeedsReset},
+		{"a reset ends no alarm", both(draft, alarmed), Import{Genesis: &Genesis{600, 2000, true}}, "", ErrForeign},
 		{"below a file", at(600), Import{Genesis: &Genesis{Height: 500}}, "", ErrNeedsReset},
 		{"it goes on higher", signed, Import{Genesis: &Genesis{Height: 5000}, Time: 999}, "5000/0/0", nil},
 		{"its height was signed", signed, Import{Genesis: &Genesis{Height: 104}}, "", ErrNeedsReset},

@@ -64,6 +64,7 @@ type Chain struct {
 	// Entries are the newest entries, newest first. There is always one.
 	Entries []Entry
 	// earlier is the last place that was signed here before the import. It is zero unless the chain is Imported.
+	// After a genesis file it includes the places of other signers, because a corrected file may go down to it.
 	earlier Place
 	// floor is the imported place. Other signers may have signed up to it.
 	floor Place

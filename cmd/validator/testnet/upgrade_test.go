@@ -54,6 +54,6 @@ func TestUpgrade(t *testing.T) {
 	publish(1)
 	l.refuses(t, "--genesis FILE --reset", "import", "--force", "--genesis", path)
 	l.edit(t, func(config, _ map[string]any) { config["chains"].([]any)[1].(map[string]any)["max_silence"] = "1ns" })
-	l.command(t, "import", "--genesis", path, "--reset")
+	l.command(t, "import", "--force", "--genesis", path, "--reset")
 	begin()
 }

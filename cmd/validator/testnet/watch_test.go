@@ -128,6 +128,42 @@ func TestWatchSlowOldNode(t *testing.T) {
 	n.closes(t, n.machines...)
 }
 
+// signWithOneNode starts the old node without an export. All signers must be down.
+func (n *testnet) signWithOneNode(t *testing.T) {
+	t.Helper()
+	next := height(n.ip(0)) + 3
+	for _, s := range n.witness.all() { // that node may be behind
+		next = max(next, s.place[0]+1)
+	}
+	writeJSON(t, n.oldState(), map[string]any{"height": fmt.Sprint(next), "round": 0, "step": 0})
+	n.alone.start(t)
+	until(t, "the chain reaches the file", func() bool { return height(n.ip(0)) >= next })
+	n.signs(t, "on one machine again")
+}
+
+// TestReturnFromOneNode follows the guide. The nodes have stalled without their signers, so they ask for the votes that
+// the one node has made meanwhile.
+func TestReturnFromOneNode(t *testing.T) {
+	t.Parallel()
+	n := newTestnet(t, "kvstore", build(t, signer))
+	n.moveIn(t)
+	for _, m := range n.machines {
+		m.signer.end(syscall.SIGKILL)
+	}
+	n.signWithOneNode(t)
+	n.alone.end(syscall.SIGKILL)
+	n.loseAllDirs(t)
+	old := n.oldVotes(t)
+	if len(old) == 0 {
+		t.Fatal("the log of the one node has no vote")
+	}
+	for _, s := range n.witness.all() {
+		if old[s.place] != "" {
+			t.Errorf("both have voted at %v", s.place)
+		}
+	}
+}
+
 // TestWatchReturningMajority: the operator has started one node without an export, and two machines boot again.
 func TestWatchReturningMajority(t *testing.T) {
 	t.Parallel()
@@ -136,11 +172,7 @@ func TestWatchReturningMajority(t *testing.T) {
 	for _, m := range n.machines {
 		m.both(func(s *service) { s.end(syscall.SIGKILL) })
 	}
-	next := height(n.ip(0)) + 3
-	writeJSON(t, n.oldState(), map[string]any{"height": fmt.Sprint(next), "round": 0, "step": 0})
-	n.alone.start(t)
-	until(t, "the chain reaches the file", func() bool { return height(n.ip(0)) >= next })
-	n.signs(t, "on one machine again")
+	n.signWithOneNode(t)
 	back := n.machines[1:]
 	for _, m := range back {
 		m.edit(t, func(_, chain map[string]any) { // as the guide advises
