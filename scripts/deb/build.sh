@@ -62,6 +62,7 @@ put_renamed() { # like put, for a text about baton
 }
 
 stage_validator() {
+	put 755 scripts/deb/validator.prerm ../prerm
 	put 644 "$main/$name.service" "lib/systemd/system/$name.service"
 	install -D -m 644 -t "$usr/share/$name/monitoring" scripts/monitoring/validator-*
 	install -D -m 644 -t "$usr/$doc" "$main"/*.md

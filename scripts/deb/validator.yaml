@@ -4,6 +4,8 @@ description: |-
   baton-validator signs for the CometBFT nodes of three or five machines with one
   key. A majority stores what is signed before it is signed, so the validator
   survives a dead machine and never signs twice.
+scripts:
+  preremove: ${DEB_STAGE}/prerm
 contents:
   - src: ${DEB_STAGE}/usr
     dst: /usr
