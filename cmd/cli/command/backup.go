@@ -60,7 +60,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 			"The node must have a leader. When the archive has been read back, backup removes this node's\n" +
 			"archives beyond backup.keep. Those of other nodes, and those from before a recovery, stay.\n" +
 			"baton-backup.timer runs the command every six hours. " + bucketHelp,
-		Example: "  baton backup --config cluster/node1/config.json",
+		Example: "  baton backup",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return job.run(cmd) },
 	}
 	job.admin.add(cmd, p)

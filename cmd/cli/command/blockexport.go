@@ -49,7 +49,7 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 			"With s3:// it adds the missing blocks to a bucket, as objects that are each such a file. Several\n" +
 			"nodes may export to the same bucket. With --from it stores existing blocks again. " +
 			bucketHelp,
-		Example: "  baton block export --config cluster/node1/config.json --out chain.export",
+		Example: "  baton block export --config /etc/baton/config.json --out chain.export",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := spareKeyFile(out); err != nil {
 				return fmt.Errorf("--out: %w", err)

@@ -42,7 +42,7 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 			"on if that leads further or --state is given. It skips a damaged object if another one has the\n" +
 			"same blocks. " +
 			bucketHelp,
-		Example: "  baton block import --config cluster/node1/config.json --in chain.export",
+		Example: "  baton block import --config /etc/baton/config.json --in chain.export",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			dir, g, err := directory.open()
 			if err != nil {

@@ -41,7 +41,7 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 			"It compares members, keys and timings with the other nodes that run, and fails for a difference\n" +
 			"with which the node could not work. It warns of environment variables that override the file or\n" +
 			"match no key, and of a listener beyond loopback without tokens or without TLS.",
-		Example: "  baton config check --config cluster/node1/config.json",
+		Example: "  baton config check",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			file := admin.config
 			n, err := p.openNode(file)

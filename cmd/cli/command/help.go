@@ -40,7 +40,7 @@ func completeHelp(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	examples := map[string]string{
 		"help":       "  baton help member add",
-		"completion": "  baton completion bash > /etc/bash_completion.d/baton",
+		"completion": "  baton completion bash > baton.bash",
 	}
 	var used []string
 	for _, cmd := range root.Commands() {

@@ -31,7 +31,7 @@ func newReloadCmd(p *Program) *cobra.Command {
 			"and limits.chain_burst, sync.rate, upgrade.to, api.auth, and the API's certificate. It prints the\n" +
 			"changed settings and those that need a restart. An invalid config changes nothing.\n\n" +
 			"SIGHUP and `systemctl reload` do the same, and only log the result.",
-		Example: "  baton reload --config cluster/node1/config.json",
+		Example: "  baton reload",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := p.Load(admin.config)
 			if err != nil {

@@ -158,7 +158,7 @@ func newBlockVerifyCmd(p *Program) *cobra.Command {
 			"committed blocks again in memory, with this program's application. If the first blocks are\n" +
 			"pruned, it starts at the oldest stored state. The node must be stopped.",
 		Args:    cobra.NoArgs,
-		Example: "  baton block verify --config cluster/node1/config.json --execute",
+		Example: "  baton block verify --config /etc/baton/config.json --execute",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			dataDir, g, err := directory.open()
 			if err != nil {
