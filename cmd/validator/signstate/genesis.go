@@ -35,7 +35,7 @@ func (r rules) genesisRequest(i Import, have Chain, state []byte) ([]byte, error
 	known := max(have.Since, have.LastVote)
 	draft := have.Open() && have.Imported() && have.genesis != 0
 	switch {
-	case have.Alarmed() && last.Compare(have.Foreign) < 0: // M14; the vote may be of the chain of this very file
+	case have.Alarmed(): // M14; the vote may be of the chain of this very file
 		return nil, fmt.Errorf("%w at %v. Stop that signer, and import with --from-chain", ErrForeign, have.Foreign)
 	case i.Sight == nil && i.Asked > g.Height:
 		return nil, fmt.Errorf("%w: it asks for %d. Stop it if it has an earlier chain, or name its RPC with --rpc",

@@ -129,6 +129,7 @@ func TestImport(t *testing.T) {
 		{"below those votes", both(signed, draft), Import{Genesis: &Genesis{Height: 104}}, "", ErrNeedsReset},
 		{"a draft hides no file", both(at(550), draft), Import{Genesis: &Genesis{Height: 500}}, "", ErrNeedsReset},
 		{"a reset ends no alarm", both(draft, alarmed), Import{Genesis: &Genesis{600, 2000, true}}, "", ErrForeign},
+		{"nor does a higher file", both(draft, alarmed), Import{Genesis: &Genesis{Height: 900}}, "", ErrForeign},
 		{"below a file", at(600), Import{Genesis: &Genesis{Height: 500}}, "", ErrNeedsReset},
 		{"it goes on higher", signed, Import{Genesis: &Genesis{Height: 5000}, Time: 999}, "5000/0/0", nil},
 		{"its height was signed", signed, Import{Genesis: &Genesis{Height: 104}}, "", ErrNeedsReset},
