@@ -22,7 +22,8 @@ export GORACE ?= atexit_sleep_ms=0
 
 # `go test` with a summary. `make lint` and `make vet` have its checks. Tests wait much of their time, so twice as many
 # packages as cores run at once.
-GOTEST = $(CURDIR)/bin/gotest -vet=off -timeout 20m -p $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
+CORES  = $(shell getconf _NPROCESSORS_ONLN)
+GOTEST = $(CURDIR)/bin/gotest -vet=off -timeout 20m -p $(shell echo $$((2 * $(CORES))))
 # The packages of `make test` and `make flake`.
 PKG ?= ./...
 # The packages with mutation tests, and the flags that build them with the switches of scripts/mutants.
@@ -256,9 +257,10 @@ part-chaos: gotest
 part-fuzz:
 	scripts/fuzz.sh 1000x
 
+# With the race detector these tests keep the cores busy. More packages at once would starve the real clusters.
 part-long-race: gotest
 	@scripts/setup.sh race tools
-	@$(GOTEST) -count=1 -race $(LONGPKGS) $(SIMPKGS) ./node/sim
+	@$(GOTEST) -count=1 -race -timeout 60m -p $(CORES) $(LONGPKGS) $(SIMPKGS) ./node/sim
 
 # Programs that other targets need.
 
