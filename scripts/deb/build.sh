@@ -44,7 +44,7 @@ doc=share/doc/$name
 sources=https://github.com/baton-ha/baton/blob/main # for links to files that are not in the package
 umask 022
 
-# go_for ARCH ARGS... runs go in the main package. The flags are those of the Makefile, so the tests have run this code.
+# go_for ARCH ARGS... runs go in the main package. The flags are those of the Makefile. Without cgo the program is static.
 go_for() {
 	CGO_ENABLED=0 GOOS=linux GOARCH=$1 GOAMD64=v1 GOARM64=v8.0 \
 		GOFLAGS='-trimpath -buildvcs=false -tags=pebblegozstd -gcflags=all=-dwarf=false' "$go" -C "$main" "${@:2}"
