@@ -17,6 +17,9 @@ TAGS      := pebblegozstd
 FASTBUILD := -trimpath -tags=$(TAGS) -gcflags=all=-dwarf=false '-toolexec=env GOGC=400'
 USERFLAGS := $(shell $(GO) env GOFLAGS)
 export GOFLAGS := $(USERFLAGS) $(if $(findstring -dwarf=false,$(USERFLAGS)),,$(FASTBUILD))
+# The packages are built without cgo, so tests, benchmarks and chaos runs are too. Only the race detector needs it.
+export CGO_ENABLED := $(if $(findstring -race,$(TESTFLAGS)),1,0)
+RACETEST = CGO_ENABLED=1 $(GOTEST) -race
 # By default each process with the race detector sleeps for a second before it exits.
 export GORACE ?= atexit_sleep_ms=0
 
@@ -121,7 +124,7 @@ vet: ## go vet of all other modules
 # minutes, because Go's library is built again. With -break the mutants are added to the overlay.
 NODESIM = $(GO) run ./scripts/virtual bin/_virtual && \
 	$(if $(findstring -break,$(SIMFLAGS)),$(GO) run ./scripts/mutants bin/_virtual bin/_virtual/overlay.json &&) \
-	CGO_ENABLED=0 $(GO) test -overlay bin/_virtual/overlay.json -count=1 -timeout 0 -v ./node/sim -patched
+	$(GO) test -overlay bin/_virtual/overlay.json -count=1 -timeout 0 -v ./node/sim -patched
 
 SEEDS ?= 1-200
 sim: ## other seeds of the simulators (SEEDS=FROM-TO; SIMFLAGS='-for 60s -log')
@@ -151,7 +154,7 @@ market: market-build ## trade in two browser tabs on three nodes of the example,
 	bin/market
 
 validator: ## bin/baton-validator, a module of its own
-	CGO_ENABLED=0 $(GO) -C cmd/validator build -ldflags '-s -w -X main.version=$(VERSION)' -o ../../bin/baton-validator .
+	$(GO) -C cmd/validator build -ldflags '-s -w -X main.version=$(VERSION)' -o ../../bin/baton-validator .
 
 validator-test: ## a validator on three machines of a real CometBFT testnet, with faults (TESTFLAGS=-gaia, -horcrux)
 	$(GO) -C cmd/validator test -timeout 60m -count=1 -v ./testnet $(TESTFLAGS)
@@ -203,7 +206,7 @@ clean: ## remove what these targets made
 
 part-race: gotest
 	@scripts/setup.sh race
-	@$(GOTEST) -short -race ./...
+	@$(RACETEST) -short ./...
 
 # The packages with tests that -short skips or shortens, except those of sim-test.
 LONGPKGS = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(SIMPKGS) ./node/sim),$(shell \
@@ -246,11 +249,11 @@ part-browser: build market-build
 
 PLATFORMS ?= linux/arm64 darwin/arm64 freebsd/amd64
 part-systems:
-	for p in $(PLATFORMS); do CGO_ENABLED=0 GOOS=$${p%/*} GOARCH=$${p#*/} $(GO) build ./cmd/baton ./raftify/example; done
+	for p in $(PLATFORMS); do GOOS=$${p%/*} GOARCH=$${p#*/} $(GO) build ./cmd/baton ./raftify/example; done
 
 part-chaos: gotest
 	@scripts/setup.sh race
-	@cd scripts/chaos && $(GOTEST) -count=1 -race ./internal/...
+	@cd scripts/chaos && $(RACETEST) -count=1 ./internal/...
 	$(MAKE) chaos CHAOS=scripts/chaos/run.sh DURATION=3m CHAOSFLAGS='--short --injected'
 
 # A fixed number of inputs, so that a slow machine tries as many as a fast one.
@@ -260,7 +263,7 @@ part-fuzz:
 # With the race detector these tests keep the cores busy. More packages at once would starve the real clusters.
 part-long-race: gotest
 	@scripts/setup.sh race tools
-	@$(GOTEST) -count=1 -race -timeout 60m -p $(CORES) $(LONGPKGS) $(SIMPKGS) ./node/sim
+	@$(RACETEST) -count=1 -timeout 60m -p $(CORES) $(LONGPKGS) $(SIMPKGS) ./node/sim
 
 # Programs that other targets need.
 
