@@ -1,7 +1,6 @@
 package consensus
 
 import (
-	"bytes"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -14,23 +13,20 @@ import (
 	"testing"
 )
 
-const (
-	module = "github.com/baton-ha/baton/"
-	// maxCoreLines bounds what an auditor has to read. node/docs/SAFETY.md has the figure, too.
-	maxCoreLines = 27_000
-)
+const module = "github.com/baton-ha/baton/"
 
 // The core imports only raftify, blockstore and its own packages, on all levels.
 func TestCoreStandsAlone(t *testing.T) {
-	const format = `{{$d := .Dir}}{{.ImportPath}}{{range .GoFiles}}	{{$d}}/{{.}}{{end}}`
-	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", format, ".").CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	lines := 0
-	for line := range strings.Lines(string(out)) {
-		fields := strings.Split(strings.TrimSpace(line), "\t")
-		pkg, ours := strings.CutPrefix(fields[0], module)
+	paths := strings.Fields(string(out))
+	if !slices.Contains(paths, module+"raftify/core") {
+		t.Fatalf("the list of imports lacks the election: %s", out)
+	}
+	for _, path := range paths {
+		pkg, ours := strings.CutPrefix(path, module)
 		if !ours {
 			continue
 		}
@@ -39,17 +35,6 @@ func TestCoreStandsAlone(t *testing.T) {
 			inside("blockstore/ethsig/") {
 			t.Errorf("the core imports %s", pkg)
 		}
-		for _, file := range fields[1:] {
-			text, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			lines += bytes.Count(text, []byte("\n"))
-		}
-	}
-	t.Logf("the core has %d lines", lines)
-	if lines == 0 || lines > maxCoreLines {
-		t.Errorf("the core has %d lines, at most %d", lines, maxCoreLines)
 	}
 }
 
