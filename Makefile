@@ -96,7 +96,7 @@ deb: ## the Debian package, in dist/; NAME=baton-validator, or NAME and MAIN (a 
 release: ## archives and packages of both programs for amd64 and arm64, with licences and checksums, in dist/
 	@GO="$(GO)" scripts/deb/release.sh '$(DIST)'
 
-lab: ## three machines with systemd and a running cluster, to rehearse a bad day, as root
+lab: ## three machines with systemd and a running cluster, to rehearse a recovery, as root
 	@scripts/setup.sh lab
 	@deb=$$(GO="$(GO)" scripts/deb/build.sh '$(DIST)') && $(GO) -C scripts/lab run . "$$deb"
 

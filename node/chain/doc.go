@@ -40,6 +40,6 @@
 //	a withdrawal to Ethereum                   package node/modules/bridge/ledger
 //	work beside the chain; tests               node.Worker; package node/apptest
 //
-// An [App] must be deterministic: see node/docs/MISTAKES.md. cmd/example has a whole application. FORMAT.md has the
-// payloads, the chain's own messages and the bytes of the state, and PROTOCOL.md the rules.
+// An [App] must be deterministic: see node/docs/APPLICATION-FAULTS.md. cmd/example has a whole application.
+// FORMAT.md has the payloads, the chain's own messages and the bytes of the state, and PROTOCOL.md the rules.
 package chain

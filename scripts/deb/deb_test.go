@@ -70,7 +70,7 @@ func checkPackage(t *testing.T, deb, name, arch string) {
 			"lib/systemd/system/baton@.service", "lib/sysusers.d/baton.conf", "lib/tmpfiles.d/baton.conf",
 			"share/man/man1/baton.1.gz", "share/man/man1/baton-member-add.1.gz",
 			"share/bash-completion/completions/baton", "share/zsh/vendor-completions/_baton",
-			"share/fish/vendor_completions.d/baton.fish", "share/doc/baton/PROBLEMS.md",
+			"share/fish/vendor_completions.d/baton.fish", "share/doc/baton/TROUBLESHOOTING.md",
 			"share/doc/baton/examples/config.json", "share/baton/monitoring/alerts.yml",
 			"share/baton/monitoring/grafana.json",
 		},

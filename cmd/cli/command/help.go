@@ -10,11 +10,12 @@ import (
 
 // The groups of the help, for [cobra.Command.GroupID]. The commands of the first two have an example.
 const (
-	GroupFirstSteps   = "First steps"
-	GroupDailyWork    = "Daily work"
-	GroupBadDays      = "Bad days"
-	GroupApplications = "Applications"
-	GroupModules      = "Modules"
+	GroupGettingStarted   = "Getting started"
+	GroupAdministration   = "Administration"
+	GroupTroubleshooting  = "Troubleshooting"
+	GroupDisasterRecovery = "Disaster recovery"
+	GroupApplications     = "Applications"
+	GroupModules          = "Modules"
 )
 
 // addTo adds commands to a group of the help, unless they name another one. A command replaces an earlier one of the
@@ -34,8 +35,8 @@ func addTo(root *cobra.Command, group string, cmds ...*cobra.Command) {
 
 // completeHelp adds the commands of cobra, and a heading for each group with a command. The output of root must be set.
 func completeHelp(root *cobra.Command) {
-	root.SetHelpCommandGroupID(GroupFirstSteps)
-	root.SetCompletionCommandGroupID(GroupFirstSteps)
+	root.SetHelpCommandGroupID(GroupGettingStarted)
+	root.SetCompletionCommandGroupID(GroupGettingStarted)
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	examples := map[string]string{
@@ -47,7 +48,10 @@ func completeHelp(root *cobra.Command) {
 		cmd.Example = cmp.Or(cmd.Example, strings.ReplaceAll(examples[cmd.Name()], "baton", root.Name()))
 		used = append(used, cmd.GroupID)
 	}
-	ours := []string{GroupFirstSteps, GroupDailyWork, GroupBadDays, GroupApplications, GroupModules}
+	ours := []string{
+		GroupGettingStarted, GroupAdministration, GroupTroubleshooting, GroupDisasterRecovery, GroupApplications,
+		GroupModules,
+	}
 	for _, id := range slices.Concat(ours, used) {
 		if id != "" && slices.Contains(used, id) && !root.ContainsGroup(id) {
 			root.AddGroup(&cobra.Group{ID: id, Title: id + ":"})

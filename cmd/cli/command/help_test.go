@@ -20,23 +20,26 @@ func (withCommands) Commands() []*cobra.Command {
 	return []*cobra.Command{
 		{Use: "prices", Run: run},
 		{Use: "status", Run: run},
-		{Use: "refund", Run: run, GroupID: GroupBadDays},
+		{Use: "refund", Run: run, GroupID: GroupTroubleshooting},
 		{Use: "invoice", Run: run, GroupID: "Accounting"},
 	}
 }
 
 // Each command is in a group: cobra would list any other one under a further heading.
 func TestHelpHasGroups(t *testing.T) {
-	const common = "Usage, First steps, Daily work, Bad days, Applications, "
+	const common = "Usage, Getting started, Administration, Troubleshooting, Disaster recovery, Applications, "
 	for _, tt := range []struct {
 		program  *Program
 		headings string
 		groups   map[string]string
 	}{
-		{batonProgram(), common + "Modules, Flags", map[string]string{"demo": GroupFirstSteps, "bridge": GroupModules}},
-		{New("bare", nil, chain.Ledger{}), common + "Flags", map[string]string{"recover": GroupBadDays}},
+		{batonProgram(), common + "Modules, Flags", map[string]string{
+			"demo": GroupGettingStarted, "bridge": GroupModules,
+		}},
+		{New("bare", nil, chain.Ledger{}), common + "Flags", map[string]string{"recover": GroupDisasterRecovery}},
 		{New("shop", allModules, withCommands{}), common + "Modules, Accounting, Flags", map[string]string{
-			"prices": GroupApplications, "status": GroupDailyWork, "refund": GroupBadDays, "invoice": "Accounting",
+			"prices": GroupApplications, "status": GroupAdministration, "refund": GroupTroubleshooting,
+			"invoice": "Accounting",
 		}},
 	} {
 		help := clitest.Good(t, tt.program, "--help")
@@ -60,7 +63,7 @@ func TestExamples(t *testing.T) {
 	for _, p := range []*Program{batonProgram(), New("shop", nil, chain.Ledger{})} {
 		var walk func(cmd *cobra.Command, needed bool)
 		walk = func(cmd *cobra.Command, needed bool) {
-			needed = needed || cmd.GroupID == GroupFirstSteps || cmd.GroupID == GroupDailyWork
+			needed = needed || cmd.GroupID == GroupGettingStarted || cmd.GroupID == GroupAdministration
 			if needed && cmd.Example == "" {
 				t.Errorf("%s has no example", cmd.CommandPath())
 			}

@@ -119,7 +119,7 @@ func newKeyGossipCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "gossip [--out FILE]", Short: "Create a gossip key", Args: cobra.NoArgs,
 		Long: "gossip creates a gossip key of 32 bytes. With --out it writes a new file of mode 0600.\n" +
-			"RARE-WORK.md describes how to change the key of a running cluster.",
+			"MAINTENANCE.md describes how to change the key of a running cluster.",
 		Example: "  baton key gossip --out gossip.key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			text := config.NewGossipKey()

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// oops is an application with the mistakes of node/docs/MISTAKES.md.
+// oops is an application with the faults of node/docs/APPLICATION-FAULTS.md.
 type oops struct {
 	chain.Handlers
 	chain.Queries

@@ -75,13 +75,13 @@ func newRoot(p *Program) *cobra.Command {
 		newDocsConfigCmd(p))
 	docs.Hidden = true
 	root.AddCommand(docs)
-	addTo(root, GroupFirstSteps, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p), newAccountCmd(p),
+	addTo(root, GroupGettingStarted, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p), newAccountCmd(p),
 		newVersionCmd(p),
 		flagset.Group("key", "Create, encrypt and replace keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p),
 			newKeyBackupCmd()),
 	)
-	addTo(root, GroupDailyWork, newStatusCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p),
+	addTo(root, GroupAdministration, newStatusCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p),
 		newReloadCmd(p), newBackupCmd(p),
 		flagset.Group("config", "Check, read and change a config file", newConfigCheckCmd(p), newConfigGetCmd(p),
 			newConfigSetCmd(p)),
@@ -93,11 +93,12 @@ func newRoot(p *Program) *cobra.Command {
 			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p), newMemberRekeyCmd(p),
 			newMemberRemoveCmd(p), newMemberPromoteCmd(p), newMemberLeaveCmd(p)),
 	)
-	addTo(root, GroupBadDays, newDoctorCmd(p), newReinitCmd(p), newRecoverCmd(p), newRestoreCmd(p),
+	addTo(root, GroupTroubleshooting, newDoctorCmd(p), newReinitCmd(p),
 		flagset.Group("message", "Keep faulty messages of the application out", newMessageDisableCmd(p),
 			newMessageEnableCmd(p)),
 		flagset.Group("debug", "Debug a running node", newDebugPprofCmd(p)),
 	)
+	addTo(root, GroupDisasterRecovery, newRecoverCmd(p), newRestoreCmd(p))
 	addTo(root, GroupApplications, newUpgradeCmd(p), newReplayCmd(p),
 		flagset.Group("client", "Write clients of the application", newClientTypeScriptCmd(p)),
 		flagset.Group("proof", "Verify proofs of the state", newProofVerifyCmd(p)),

@@ -293,7 +293,7 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 	}
 	if errors.Is(r.Problems[0], chain.ErrNondeterministic) {
 		return fmt.Errorf("%w; %s is intact, and its node starts without executing this block: keep it, and fix the "+
-			"application in a new version (MISTAKES.md)", r.Problems[0], dir)
+			"application in a new version (APPLICATION-FAULTS.md)", r.Problems[0], dir)
 	}
 	more := ""
 	if n := len(r.Problems) - 1; n > 0 {

@@ -48,7 +48,7 @@ func newDemoCmd(p *command.Program) *cobra.Command {
 			"With --bridge it also starts listeners, approvers and submitters, and a small external chain.\n" +
 			"Users deposit and withdraw, while one node of each kind after the other is killed. At the end\n" +
 			"the sums on both chains have to agree.",
-		GroupID: command.GroupFirstSteps,
+		GroupID: command.GroupGettingStarted,
 		Example: "  baton demo\n  baton demo --nodes 5 --kills 10 --duration 1m --keep",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var err error

@@ -67,7 +67,10 @@ var kinds = []kind{
 			"Use `baton reinit` only if another node has all of its blocks.",
 	},
 	{api.ReasonOtherProgram, true, 0, "Install the same program everywhere. Changed messages need a new version name."},
-	{api.ReasonNondeterminism, true, 0, "Keep all data directories, and fix the application. See MISTAKES.md."},
+	{
+		api.ReasonNondeterminism, true, 0,
+		"Keep all data directories, and fix the application. See APPLICATION-FAULTS.md.",
+	},
 	{api.ReasonHandler, true, 0, "Fix the application. If a message is the cause, see `baton message disable`."},
 	{api.ReasonQuery, true, 0, "Fix the application, and restart the node's service."},
 	{api.ReasonClock, true, 0, "Check `timedatectl` on all machines."},
