@@ -30,8 +30,13 @@ func (n *Node) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 	return got.Receipt, got.Err
 }
 
-// SubmitAll implements server.Backend, see [submit.Tracker.Submit].
+// SubmitAll parses transactions that come from this process, and passes them to [Node.SubmitParsed].
 func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
+	return n.SubmitParsed(ctx, n.base.Executor.ParseRequest(txs), wait)
+}
+
+// SubmitParsed implements server.Backend, see [submit.Tracker.Submit].
+func (n *Node) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
 	start := time.Now()
 	out := n.submit.Submit(ctx, txs, wait)
 	if wait == api.WaitAccepted {

@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// Each package in the layers of ARCHITECTURE.md imports only those of lower layers.
+// Each package in the layers of ARCHITECTURE.md imports only those of lower layers. Each part of a node has a layer,
+// so that none escapes the check.
 func TestImportsRunDownwards(t *testing.T) {
 	text, err := os.ReadFile("docs/ARCHITECTURE.md")
 	if err != nil {
@@ -23,6 +24,11 @@ func TestImportsRunDownwards(t *testing.T) {
 	}
 	if depth["node/consensus/replication"] == 0 {
 		t.Fatal("ARCHITECTURE.md has no layers")
+	}
+	for path := range strings.FieldsSeq(goTool(t, "list", "./internal/...", "./admin/...")) {
+		if _, ok := depth[strings.TrimPrefix(path, "github.com/baton-ha/baton/")]; !ok {
+			t.Errorf("%s is in no layer of ARCHITECTURE.md", path)
+		}
 	}
 	for name, own := range depth {
 		p, err := build.ImportDir("../"+name, 0)

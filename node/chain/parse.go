@@ -10,8 +10,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 )
 
-// Parsed is the result of parsing one transaction. Exactly one field is set.
+// Parsed is the result of parsing one transaction. Exactly one of Tx and Fault is set.
 type Parsed struct {
+	Raw   *block.Tx // the transaction as it was received
 	Tx    *Tx
 	Fault *TxError
 }
@@ -74,6 +75,7 @@ func (e *Executor) parsePart(raw []*block.Tx, out []Parsed, how verification) {
 	var owners []*Parsed // of each check; a transaction needs all of its checks to be valid
 	for i, r := range raw {
 		p := &out[i]
+		p.Raw = r
 		p.Tx, p.Fault = e.decode(r)
 		if p.Fault != nil || how == verifyNone || e.verified.has(p.Tx.verifiedKey()) {
 			continue
@@ -98,7 +100,7 @@ func (e *Executor) parsePart(raw []*block.Tx, out []Parsed, how verification) {
 	}
 	for i, p := range owners {
 		if !checks[i].Valid {
-			*p = badSignature()
+			p.rejectSignature()
 		}
 	}
 	for _, p := range owners {
@@ -118,7 +120,7 @@ func (e *Executor) verifyWallets(p *Parsed, checks []block.Check) []block.Check 
 		return wallet
 	})
 	if !valid {
-		*p = badSignature()
+		p.rejectSignature()
 		return nil
 	}
 	if len(checks) == 0 {
@@ -127,6 +129,7 @@ func (e *Executor) verifyWallets(p *Parsed, checks []block.Check) []block.Check 
 	return checks
 }
 
-func badSignature() Parsed {
-	return Parsed{Fault: txErrorf(BadSignature, "the signature is not that of public_key over this payload")}
+func (p *Parsed) rejectSignature() {
+	p.Tx = nil
+	p.Fault = txErrorf(BadSignature, "the signature is not that of public_key over this payload")
 }

@@ -200,7 +200,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), Logger: b.Logger("sync"),
 	})
 	b.registerMetrics()
-	if b.server, err = server.New(cfg.apiConfig(), head.Node, b.Logger("api")); err != nil {
+	if b.server, err = server.New(cfg.apiConfig(), head.Node, b.Executor, b.Logger("api")); err != nil {
 		return fmt.Errorf("api: %w", err)
 	}
 	b.admin = server.NewAdmin(cfg.DataDir, head.Node, b.Logger("admin"))

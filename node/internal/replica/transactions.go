@@ -6,9 +6,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/submit"
 )
 
@@ -18,16 +18,21 @@ func (r *Replica) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
 	return got.Receipt, got.Err
 }
 
-// SubmitAll implements server.Backend. It refuses the transactions that no processor would accept, and sends the others
-// to the processors. It tries other processors while some do not answer. Each gives the same answer, since the nonce
-// lets a transaction take effect only once.
+// SubmitAll parses transactions that come from this process, and passes them to [Replica.SubmitParsed].
+func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
+	return r.SubmitParsed(ctx, r.base.Executor.ParseRequest(txs), wait)
+}
+
+// SubmitParsed implements server.Backend. It refuses the transactions that no processor would accept, and sends the
+// others to the processors. It tries other processors while some do not answer. Each gives the same answer, since the
+// nonce lets a transaction take effect only once.
 //
 // Different clients never share a request to a processor: a gap in the nonces of one would delay them all.
-func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
+func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
 	if other := execution.AskOtherNode(r.base.Executor, r.base.Final.State()); other != nil { // PROTOCOL U12
-		for i, tx := range txs {
-			if receipt, found, err := r.Receipt(ctx, tx.Hash()); err == nil && found {
+		for i, p := range txs {
+			if receipt, found, err := r.Receipt(ctx, p.Raw.Hash()); err == nil && found {
 				out[i].Receipt = receipt
 			} else {
 				out[i].Err = other
@@ -37,12 +42,12 @@ func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait)
 	}
 	var valid []*block.Tx
 	var places []*api.Outcome
-	for i, p := range server.ParseRequest(ctx, r.base.Executor, txs) {
+	for i, p := range txs {
 		if p.Fault != nil {
 			out[i].Err = submit.ClientError(p.Fault)
 			continue
 		}
-		valid = append(valid, txs[i])
+		valid = append(valid, p.Raw)
 		places = append(places, &out[i])
 	}
 	for i, got := range r.upstream.txs.SubmitAll(ctx, valid, wait) {

@@ -15,13 +15,14 @@ import (
 // Backend is the part of a node that the API uses. All methods are called concurrently. An [*api.Error] in the error
 // chain is sent to the client; any other error is logged and hidden.
 type Backend interface {
-	// SubmitAll forwards up to [api.MaxList] transactions to the leader, in their order, and returns an outcome for
-	// each. With [api.WaitFinal] it returns when all are final or rejected, also after leader changes, or when ctx
-	// ends. With [api.WaitAccepted] it only checks them and starts to forward them, which promises nothing durable.
+	// SubmitParsed forwards up to [api.MaxList] transactions to the leader, in their order, and returns an outcome for
+	// each. They are results of the [Parser], and include those with a fault: the backend chooses their answer. With
+	// [api.WaitFinal] it returns when all are final or rejected, also after leader changes, or when ctx ends. With
+	// [api.WaitAccepted] it only checks them and starts to forward them, which promises nothing durable.
 	//
 	// An [*api.Error] with [api.CodeNoLeader] or [api.CodeOverloaded] means that the transaction was never proposed.
 	// Any error that is no *Error means that the outcome is unknown.
-	SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome
+	SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome
 	// Receipt returns the receipt of a final transaction, or false if this node has none.
 	Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error)
 	// Replay returns all that is needed to execute a final transaction again. An [*api.Error] explains a refusal.

@@ -4,7 +4,8 @@
 //	                                    │
 //	                                    └─ bounds, JSON errors, metrics
 //
-// The package maps requests to calls of a [Backend] and results to JSON. The JSON types are in package api.
+// The package maps requests to calls of a [Backend] and results to JSON. The JSON types are in package api. It
+// parses transactions itself, with a [Parser], because it decides how much of that work each client may cause.
 //
 // # Promise
 //
@@ -27,7 +28,7 @@
 //   - If the client that holds the most makes the new request, that request is answered 429 with Retry-After.
 //
 // [Config.RateLimit] also bounds the rate of requests of each client. Health checks are not bounded, so they
-// work on an overloaded node. An address that sends bad signatures does not delay those of others ([ParseRequest]).
+// work on an overloaded node. An address that sends bad signatures does not delay those of others (parse.go).
 //
 // # Tokens
 //

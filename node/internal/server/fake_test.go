@@ -116,9 +116,10 @@ func (b *backend) publish(e api.Event) {
 	}
 }
 
-func (b *backend) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
+func (b *backend) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
-	for i, tx := range txs {
+	for i, p := range txs {
+		tx := p.Raw
 		switch o := &out[i]; {
 		case wait == api.WaitFinal && b.submit != nil:
 			o.Receipt, o.Err = b.submit(ctx, tx)
@@ -362,7 +363,7 @@ func start(t *testing.T, b server.Backend, change func(*server.Config)) (*server
 	if change != nil {
 		change(&cfg)
 	}
-	s, err := server.New(cfg, b, zerolog.Nop())
+	s, err := server.New(cfg, b, fakeParser{}, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,6 +26,7 @@ import (
 type Server struct {
 	cfg     Config
 	backend Backend
+	parser  Parser
 	log     zerolog.Logger
 	router  *router
 	http    *httpserver.Server
@@ -41,7 +42,7 @@ type Server struct {
 	uncounted                        []string // paths outside of the rate limit
 	document                         openAPICache
 	rates                            *limiter
-	forgers                          *limiter // see ParseRequest
+	forgers                          *limiter // see parse
 	cert                             certificate
 	senders                          atomic.Pointer[senders] // of the block that an event stream asked for last
 
@@ -55,12 +56,12 @@ type Server struct {
 }
 
 // New returns a server that does not listen yet. The error lists all problems of cfg.
-func New(cfg Config, backend Backend, log zerolog.Logger) (*Server, error) {
+func New(cfg Config, backend Backend, parser Parser, log zerolog.Logger) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, backend: backend, log: log,
+		cfg: cfg, backend: backend, parser: parser, log: log,
 		submits:    fairshare.NewPool(int64(cfg.OpenRequests)),
 		reads:      fairshare.NewPool(int64(cfg.OpenReads)),
 		streams:    fairshare.NewPool(int64(cfg.EventStreams)),

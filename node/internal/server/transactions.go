@@ -20,9 +20,6 @@ const (
 	// reads can then receive the error.
 	drainTimeout = 2 * time.Second
 	drainBytes   = 16 << 20
-	// parseBytes is how many bytes of one client's transactions are decoded and verified at a time, for each core. That
-	// takes about 10 ms, and every other goroutine of the node may have to wait as long.
-	parseBytes = 128 << 10
 )
 
 // postTransaction answers POST /v1/transactions.
@@ -50,21 +47,22 @@ func (s *Server) postTransaction(w http.ResponseWriter, r *http.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.SubmitTimeout)
 	defer cancel()
+	if isList(body) {
+		return s.submitList(ctx, w, r, body, wait)
+	}
 	leave, err := s.parsing.Enter(ctx, len(body))
 	if err != nil {
 		return api.Overloaded(0)
 	}
 	defer leave()
-	ctx = context.WithValue(ctx, submitterKey{}, submitter{requestOf(w).Client, s.forgers, leave})
-	if isList(body) {
-		return s.submitList(ctx, w, r, body, wait)
-	}
 	tx, err := decodeTx(body)
 	if err != nil {
 		return err
 	}
 	memory.Resize(int64(len(tx.Payload))) // shrinking never fails
-	got := s.backend.SubmitAll(ctx, []*block.Tx{tx}, wait)[0]
+	parsed := s.parse(requestOf(w).Client, []*block.Tx{tx})
+	leave() // the client's next request is parsed while this one waits for its block
+	got := s.backend.SubmitParsed(ctx, parsed, wait)[0]
 	if got.Err != nil {
 		return s.submitError(r, tx, got.Err)
 	}
@@ -116,6 +114,11 @@ func (s *Server) dryRun(w http.ResponseWriter, r *http.Request, body []byte) err
 func (s *Server) submitList(
 	ctx context.Context, w http.ResponseWriter, r *http.Request, body []byte, wait api.Wait,
 ) error {
+	leave, err := s.parsing.Enter(ctx, len(body))
+	if err != nil {
+		return api.Overloaded(0)
+	}
+	defer leave()
 	list, err := decodeList(body)
 	if err != nil {
 		return err
@@ -129,7 +132,9 @@ func (s *Server) submitList(
 			txs = append(txs, item.tx)
 		}
 	}
-	outcomes := s.backend.SubmitAll(ctx, txs, wait)
+	parsed := s.parse(requestOf(w).Client, txs)
+	leave() // the client's next request is parsed while this one waits for its block
+	outcomes := s.backend.SubmitParsed(ctx, parsed, wait)
 	if requestOf(w).GaveWay() {
 		return api.UnknownOutcome()
 	}

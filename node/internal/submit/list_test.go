@@ -8,15 +8,19 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
+// parsed returns the transactions as the server passes them to Submit.
+func (b *bench) parsed(raw ...*block.Tx) []chain.Parsed { return b.exec.ParseRequest(raw) }
+
 // startOne starts a request with one transaction. A receipt that is known at once is in an answered record.
 func (b *bench) startOne(raw *block.Tx) (*pending, error) {
-	s := b.start(b.t.Context(), []*block.Tx{raw})[0]
+	s := b.start(b.t.Context(), b.parsed(raw))[0]
 	if s.p == nil && s.answer.Err == nil {
 		s.p = &pending{done: make(chan struct{})}
 		s.p.resolve(s.answer.Receipt, nil)
@@ -25,7 +29,7 @@ func (b *bench) startOne(raw *block.Tx) (*pending, error) {
 }
 
 func (b *bench) submitOne(raw *block.Tx) (api.Receipt, error) {
-	got := b.Submit(b.t.Context(), []*block.Tx{raw}, api.WaitFinal)[0]
+	got := b.Submit(b.t.Context(), b.parsed(raw), api.WaitFinal)[0]
 	return got.Receipt, got.Err
 }
 
@@ -40,7 +44,7 @@ func TestListTravelsInOneMessage(t *testing.T) {
 			list = append(list, b.raw(0, nonce))
 			nonce++
 		}
-		b.start(t.Context(), list)
+		b.start(t.Context(), b.parsed(list...))
 	}
 	nonce = 0
 	v := &replication.View{Leader: "node1", Term: 1, Leading: true}
@@ -82,7 +86,7 @@ func (b *bench) startList(n uint64) (hashes []block.Hash) {
 		raw = append(raw, b.raw(0, i))
 		hashes = append(hashes, raw[i].Hash())
 	}
-	b.start(b.t.Context(), raw)
+	b.start(b.t.Context(), b.parsed(raw...))
 	return hashes
 }
 
@@ -138,7 +142,7 @@ func TestListWithoutRoomHasNoGap(t *testing.T) {
 	raw := []*block.Tx{b.raw(0, 0), b.raw(0, 1), b.raw(0, 2)}
 	raw[1] = block.SignTx(b.keys[0], append(raw[1].Payload, ' '))
 	b.room = fairshare.NewBacklog(100, raw[0].Size()+raw[2].Size())
-	for i, got := range b.Submit(t.Context(), raw, api.WaitAccepted) {
+	for i, got := range b.Submit(t.Context(), b.parsed(raw...), api.WaitAccepted) {
 		refusal, _ := errors.AsType[*api.Error](got.Err)
 		if overloaded := refusal != nil && refusal.Code == api.CodeOverloaded; overloaded != (i > 0) {
 			t.Errorf("transaction %d: %v", i, got.Err)
@@ -153,7 +157,7 @@ func TestAttemptsGoToThePresentLeader(t *testing.T) {
 	b.lead("node2", 1)
 	b.submit(0, 0)
 	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
-	b.start(t.Context(), []*block.Tx{b.raw(0, 1)})
+	b.start(t.Context(), b.parsed(b.raw(0, 1)))
 	old, present := b.view.Load(), &replication.View{Leader: "node1", Term: 2, Leading: true}
 	if b.nextForward(present) != nil {
 		t.Fatal("nonce 1 goes to the new leader before nonce 0 is queued again")

@@ -12,7 +12,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/catchup/repair"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -75,17 +74,18 @@ func (p *pending) resolve(r api.Receipt, err error) {
 	close(p.done)
 }
 
-// Submit brings up to [api.MaxList] transactions to the leader, in their order, and returns an outcome for each. With
-// [api.WaitFinal] it returns when all are final or impossible. When ctx ends before that, the others have the error of
-// ctx, and go on. With [api.WaitAccepted] it returns when they are on their way to the leader.
-func (t *Tracker) Submit(ctx context.Context, raw []*block.Tx, wait api.Wait) []api.Outcome {
-	out := make([]api.Outcome, len(raw))
-	for i, s := range t.start(ctx, raw) {
+// Submit brings up to [api.MaxList] parsed transactions to the leader, in their order, and returns an outcome for each.
+// With [api.WaitFinal] it returns when all are final or impossible. If ctx ends first, the unfinished outcomes get its
+// error. Their transactions stay pending, and may still become final. With [api.WaitAccepted] it returns when they are
+// on their way to the leader.
+func (t *Tracker) Submit(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
+	out := make([]api.Outcome, len(txs))
+	for i, s := range t.start(ctx, txs) {
 		switch {
 		case s.p == nil:
 			out[i] = s.answer
 		case wait == api.WaitAccepted:
-			out[i].Receipt.Hash = raw[i].Hash()
+			out[i].Receipt.Hash = txs[i].Raw.Hash()
 		default:
 			out[i].Receipt, out[i].Err = s.p.wait(ctx)
 		}
@@ -114,16 +114,15 @@ type started struct {
 }
 
 // start checks transactions and starts them on their way.
-func (t *Tracker) start(ctx context.Context, raw []*block.Tx) []started {
-	list := make([]started, len(raw))
-	parsed := server.ParseRequest(ctx, t.cfg.Executor, raw)
+func (t *Tracker) start(ctx context.Context, txs []chain.Parsed) []started {
+	list := make([]started, len(txs))
 	now := t.cfg.Pool.Uptime()
 	first := t.cfg.Chain.State()
 	before, current := first, false
-	for i, result := range parsed {
+	for i, result := range txs {
 		s := &list[i]
 		if err := Refusal(t.cfg.Executor, t.cfg.Chain, result); err != nil {
-			s.answer.Receipt, s.answer.Err = t.unparsed(raw[i], err)
+			s.answer.Receipt, s.answer.Err = t.unparsed(result.Raw, err)
 			continue
 		}
 		used, r, err := t.usedNonce(ctx, result.Tx, before)

@@ -411,7 +411,7 @@ func (b *bench) submitAs(client fairshare.Client, user int, from, count uint64) 
 	for nonce := from; nonce < from+count; nonce++ {
 		raw = append(raw, b.raw(user, nonce))
 	}
-	return b.start(fairshare.WithClient(b.t.Context(), client), raw)
+	return b.start(fairshare.WithClient(b.t.Context(), client), b.parsed(raw...))
 }
 
 // The client that holds the most loses its newest transactions. It gets 429 only if no leader can have them (S2).

@@ -10,7 +10,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/server"
 )
 
 // backend implements the methods of server.Backend that need blocks. The peers have none.
@@ -94,6 +93,20 @@ func (b backend) UpgradeStatus(context.Context) (api.Upgrade, error) {
 // Gatherer implements server.Backend.
 func (b backend) Gatherer() prometheus.Gatherer { return b.reg }
 
+// noopParser is a server.Parser that only fills in Raw. Each peer verifies signatures in its own way, and the server
+// must not hold it up.
+type noopParser struct{}
+
+func (p noopParser) ParseRequest(raw []*block.Tx) []chain.Parsed { return p.ParseAll(raw) }
+
+func (noopParser) ParseAll(raw []*block.Tx) []chain.Parsed {
+	parsed := make([]chain.Parsed, len(raw))
+	for i, tx := range raw {
+		parsed[i].Raw = tx
+	}
+	return parsed
+}
+
 // submitter is a [Node] or an [Etcd].
 type submitter interface {
 	submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
@@ -101,11 +114,11 @@ type submitter interface {
 
 // submitEach submits all transactions at the same time. It does not keep their order, so they must be of different
 // accounts.
-func submitEach(ctx context.Context, s submitter, txs []*block.Tx, wait api.Wait) []api.Outcome {
-	server.Parsed(ctx) // the server must not hold up a peer that verifies in its own way
+func submitEach(ctx context.Context, s submitter, txs []chain.Parsed, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
 	var wg sync.WaitGroup
-	for i, tx := range txs {
+	for i, p := range txs {
+		tx := p.Raw
 		one := func() { out[i].Receipt, out[i].Err = s.submit(ctx, tx) }
 		switch {
 		case wait == api.WaitAccepted:

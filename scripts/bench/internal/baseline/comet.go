@@ -26,6 +26,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
@@ -181,8 +182,8 @@ func (c *Comet) submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 	}
 }
 
-// SubmitAll implements server.Backend.
-func (c *Comet) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
+// SubmitParsed implements server.Backend.
+func (c *Comet) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
 	return submitEach(ctx, c, txs, wait)
 }
 

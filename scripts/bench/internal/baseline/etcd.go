@@ -132,8 +132,8 @@ func (e *Etcd) put(ctx context.Context, r *etcdserverpb.PutRequest) (revision in
 	return resp.Header.Revision, nil
 }
 
-// SubmitAll implements server.Backend.
-func (e *Etcd) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
+// SubmitParsed implements server.Backend.
+func (e *Etcd) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
 	return submitEach(ctx, e, txs, wait)
 }
 

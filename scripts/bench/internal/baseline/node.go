@@ -127,7 +127,7 @@ func serve(ctx context.Context, listen string, b server.Backend, log zerolog.Log
 	cfg := server.Config{API: defaults.API, Limits: defaults.Limits}
 	cfg.Listen = listen
 	cfg.Page = false
-	server, err := server.New(cfg, b, log)
+	server, err := server.New(cfg, b, noopParser{}, log)
 	if err != nil {
 		return err
 	}
@@ -263,8 +263,8 @@ func (n *Node) submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 	return api.Receipt{}, api.UnknownOutcome()
 }
 
-// SubmitAll implements server.Backend.
-func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
+// SubmitParsed implements server.Backend.
+func (n *Node) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
 	return submitEach(ctx, n, txs, wait)
 }
 

@@ -19,32 +19,33 @@ import (
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
-// batchParser records whether the newest transaction has shared a batch. The payload names its fault.
-type batchParser struct{ shared bool }
+// fakeParser takes the fault of a transaction from its payload. It calls observe, which may be nil, for each request.
+type fakeParser struct{ observe func(sharedBatch bool) }
 
-func (p *batchParser) ParseRequest(raw []*block.Tx) []chain.Parsed {
-	parsed := p.ParseAll(raw)
-	p.shared = true
-	return parsed
-}
+func (p fakeParser) ParseRequest(raw []*block.Tx) []chain.Parsed { return p.parse(raw, true) }
 
-func (p *batchParser) ParseAll(raw []*block.Tx) []chain.Parsed {
-	p.shared = false
+func (p fakeParser) ParseAll(raw []*block.Tx) []chain.Parsed { return p.parse(raw, false) }
+
+func (p fakeParser) parse(raw []*block.Tx, sharedBatch bool) []chain.Parsed {
+	if p.observe != nil {
+		p.observe(sharedBatch)
+	}
 	faults := map[string]*chain.TxError{"forged": {Kind: chain.BadSignature}, "malformed": {Kind: chain.Malformed}}
-	return []chain.Parsed{{Fault: faults[string(raw[0].Payload)]}}
+	parsed := make([]chain.Parsed, len(raw))
+	for i, tx := range raw {
+		parsed[i] = chain.Parsed{Raw: tx, Fault: faults[string(tx.Payload)]}
+	}
+	return parsed
 }
 
 func TestForgersShareNoBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var parser batchParser
+		var shared bool
+		parser := fakeParser{observe: func(sharedBatch bool) { shared = sharedBatch }}
 		b := newBackend(0)
-		b.submit = func(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
-			server.ParseRequest(ctx, &parser, []*block.Tx{tx})
-			return api.Receipt{}, nil
-		}
 		cfg := defaultConfig()
 		cfg.Listen = "127.0.0.1:0"
-		s, err := server.New(cfg, b, zerolog.Nop())
+		s, err := server.New(cfg, b, parser, zerolog.Nop())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,8 +67,8 @@ func TestForgersShareNoBatch(t *testing.T) {
 			r := httptest.NewRequestWithContext(t.Context(), "POST", "/v1/transactions", strings.NewReader(body))
 			r.RemoteAddr = step.from
 			w := httptest.NewRecorder()
-			if s.Handler().ServeHTTP(w, r); w.Code != 200 || parser.shared != step.shared {
-				t.Errorf("step %d, %+v: status %d, shared: %v", i, step, w.Code, parser.shared)
+			if s.Handler().ServeHTTP(w, r); w.Code != 200 || shared != step.shared {
+				t.Errorf("step %d, %+v: status %d, shared: %v", i, step, w.Code, shared)
 			}
 		}
 	})
@@ -78,18 +79,19 @@ func TestClientsAreVerifiedSideBySide(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var verifying atomic.Int32
 		verified := make(chan struct{})
-		b := newBackend(0)
-		b.submit = func(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+		parser := fakeParser{observe: func(bool) {
 			verifying.Add(1)
 			<-verified
-			server.ParseRequest(ctx, &batchParser{}, []*block.Tx{tx})
+		}}
+		b := newBackend(0)
+		b.submit = func(context.Context, *block.Tx) (api.Receipt, error) {
 			<-time.After(time.Second) // for the block
 			return api.Receipt{}, nil
 		}
 		cfg := defaultConfig()
 		cfg.Listen = "127.0.0.1:0"
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-		s, err := server.New(cfg, b, zerolog.Nop())
+		s, err := server.New(cfg, b, parser, zerolog.Nop())
 		if err != nil {
 			t.Fatal(err)
 		}
