@@ -8,7 +8,6 @@
 //   - A [Map] never changes. [Map.Update] returns a new one, which shares all unchanged nodes with the old one.
 //   - Every node that is read from the store is hashed and compared. Damage is reported as a [*CorruptionError].
 //   - A value, or the absence of a key, can be proved to anyone who knows the root: [Map.Prove], [VerifyProof].
-//     A [Witness] proves the results of any reads, ranges included.
 //
 // # Life of a node
 //

@@ -16,7 +16,6 @@ func TestModuleOfSomebodyElse(t *testing.T) {
 	run := newModule(t, "counter")
 	run("go", "test", "-mod=mod", "./...")
 	run("go", "build", "-mod=mod", "-o", "bin/counter", ".")
-	checkReplay(t, run)
 	run("bin/counter", "init", "--out", "cluster")
 	if got := run("bin/counter", "config", "check", "--config", "cluster/node1/config.json"); !strings.Contains(got,
 		"chain counter-") {

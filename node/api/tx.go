@@ -103,20 +103,6 @@ type BalanceChange struct {
 	After   string    `json:"after"`
 }
 
-// Replay is the answer to GET /v1/transactions/{hash}/replay: all that is needed to execute a final transaction again.
-// The hash of the block covers everything but the effects.
-type Replay struct {
-	// Block is the block of the transaction, and Index the position there.
-	Block *Block `json:"block"`
-	Index uint32 `json:"index"`
-	// Parent is the header of the block before. It has the root of the state on which Block is executed.
-	Parent Header `json:"parent"`
-	// Nodes are the nodes of that state which the block reads, up to the end of the transaction.
-	Nodes []Hex `json:"nodes"`
-	// Effects describes the writes and events of the transaction on the node that answers.
-	Effects []string `json:"effects"`
-}
-
 // Account is the state of one account. An account that does not exist has nonce 0 and no balances.
 type Account struct {
 	// PublicKey is the account's id in hex: its first key.

@@ -40,7 +40,5 @@
 //
 //	apptest.Simulate(t, shop.New(), func(r chain.Reader) error { … })
 //
-// [Replay] executes a transaction of a real chain. The command `replay` writes such a test.
-//
 // Accounts have names. [Key] and [Account] return the keys of a name, which are the same in every test.
 package apptest

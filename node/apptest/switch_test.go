@@ -148,8 +148,7 @@ func checkOldNode(t *testing.T, c *Cluster, i int) {
 	began := time.Now()
 	_, sent := n.Submit(t.Context(), tx)
 	_, read := n.Account(t.Context(), Account("ann"), false)
-	_, replayed := n.Replay(t.Context(), tx.Hash()) // it may be in a block that this node lacks
-	for _, err := range []error{sent, read, replayed} {
+	for _, err := range []error{sent, read} {
 		if !client.IsCode(err, api.CodeNoLeader) || !strings.Contains(err.Error(), "install the new one") {
 			t.Errorf("the old node answers %v", err)
 		}

@@ -1,12 +1,8 @@
 package apptest
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -238,33 +234,6 @@ func TestUndeterministicWorkIsPostponed(t *testing.T) {
 			}
 		})
 	}
-}
-
-// A scheduled message can be replayed as any transaction can.
-func TestReplayOfScheduled(t *testing.T) {
-	app, file := newBank("1", chain.Every("* * * * *", interest{})), filepath.Join(t.TempDir(), "replay.json")
-	var effects []string
-	synctest.Test(t, func(t *testing.T) {
-		c := NewCluster(t, 1, app, Options{Virtual: true})
-		<-time.After(150 * time.Second)
-		b, err := c.Client().LatestBlock(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		replay, err := c.Client().Replay(t.Context(), b.Transactions[0].Hash)
-		if err != nil {
-			t.Fatal(err)
-		}
-		text, err := json.Marshal(replay)
-		if err := errors.Join(err, os.WriteFile(file, text, 0o600)); err != nil {
-			t.Fatal(err)
-		}
-		effects = replay.Effects
-	})
-	if !strings.Contains(fmt.Sprint(effects), "event mint") {
-		t.Errorf("effects %q", effects)
-	}
-	Replay(t, file, app).Execute(effects...)
 }
 
 // A rehearsal counts the entries and the blocks of a migration that it cannot execute to its end. The chain then takes

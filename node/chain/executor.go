@@ -48,11 +48,7 @@ func New(g *Genesis, apps ...App) (*Executor, error) {
 	if err := g.Validate(); err != nil {
 		return nil, err
 	}
-	return withApps(g.clone(), apps)
-}
-
-// withApps is New for a genesis that is not checked.
-func withApps(g *Genesis, apps []App) (*Executor, error) {
+	g = g.clone()
 	e := &Executor{
 		genesis: g, verified: newVerifiedSet(rememberedSignatures),
 		signatures: block.NewVerifier(rememberedSenders), timekeeper: timekeeperKey(),

@@ -85,7 +85,7 @@ func TestFingerprints(t *testing.T) {
 		}
 	)
 	of := func(h ...Handler) string {
-		e, err := withApps(&Genesis{}, []App{handled{append(h, Transfers())}})
+		e, err := New(testGenesis(nil), handled{append(h, Transfers())})
 		must(t, err)
 		return e.Fingerprints()[LedgerVersion]
 	}

@@ -175,9 +175,6 @@ func (x *external) attach(n *node.Node, cfg *node.Config) error {
 	})
 }
 
-// Modules returns the modules that a simulated chain may have.
-func Modules() []chain.Module { return []chain.Module{ledger.Module{}} }
-
 // Run implements server.
 func (r *replicaWithRoles) Run(ctx context.Context) error {
 	defer r.contract.Close()

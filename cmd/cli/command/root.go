@@ -99,7 +99,7 @@ func newRoot(p *Program) *cobra.Command {
 		flagset.Group("debug", "Debug a running node", newDebugPprofCmd(p)),
 	)
 	addTo(root, GroupDisasterRecovery, newRecoverCmd(p), newRestoreCmd(p))
-	addTo(root, GroupApplications, newUpgradeCmd(p), newReplayCmd(p),
+	addTo(root, GroupApplications, newUpgradeCmd(p),
 		flagset.Group("client", "Write clients of the application", newClientTypeScriptCmd(p)),
 		flagset.Group("proof", "Verify proofs of the state", newProofVerifyCmd(p)),
 	)

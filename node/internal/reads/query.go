@@ -184,21 +184,15 @@ func (r *Reader) awaitEnd(name string, done <-chan struct{}, free, end func()) {
 // queryEnd is how long EndQueries waits.
 const queryEnd = time.Second
 
-// EndQueries ends all queries, dry runs and replays, and later ones at once. After it the store may be
-// closed: a query that is still running does not read the state, and ends when it tries to.
+// EndQueries ends all queries and dry runs, and later ones at once. After it the store may be closed: a query
+// that is still running does not read the state, and ends when it tries to.
 //
 //nolint:contextcheck,nolintlint // the node's context has ended; contextcheck reads this line for the callers
 func (r *Reader) EndQueries() {
 	r.endQueries()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.running), queryEnd)
 	defer cancel()
-	err := errors.Join(r.querySlots.Close(ctx), r.dryRunSlot.Close(ctx))
-	select {
-	case r.replaySlot <- struct{}{}:
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
-	if err != nil {
+	if err := errors.Join(r.querySlots.Close(ctx), r.dryRunSlot.Close(ctx)); err != nil {
 		r.cfg.Logger.Error().Msg("a query of the application does not end: it neither returns nor reads the state")
 	}
 }

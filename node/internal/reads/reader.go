@@ -57,9 +57,7 @@ type Reader struct {
 	dryRunSlot *fairshare.Slots
 	running    context.Context // of all queries
 	endQueries context.CancelFunc
-	replaySlot chan struct{} // holds one element during a replay
 	refusals   refusals
-	nextReplay time.Time // earliest start of the next replay; guarded by replaySlot
 }
 
 // New returns a Reader. One core stays free for the chain, because nothing stops a query that loops without reading the
@@ -70,7 +68,6 @@ func New(cfg Config) *Reader {
 		r.refusals.deadly = cfg.Supervisor.Poison()
 	}
 	r.dryRunSlot = fairshare.NewSlots(1)
-	r.replaySlot = make(chan struct{}, 1)
 	r.running, r.endQueries = context.WithCancel(context.Background())
 	return r
 }

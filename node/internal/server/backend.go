@@ -25,8 +25,6 @@ type Backend interface {
 	SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome
 	// Receipt returns the receipt of a final transaction, or false if this node has none.
 	Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error)
-	// Replay returns all that is needed to execute a final transaction again. An [*api.Error] explains a refusal.
-	Replay(ctx context.Context, hash block.Hash) (api.Replay, error)
 	// Final returns the final block of height h. Height 0 is genesis, which is unsigned. It returns [api.ErrNotFound]
 	// for pruned blocks and above the newest final block.
 	Final(ctx context.Context, h block.Height) (block.Final, error)

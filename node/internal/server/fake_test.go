@@ -459,7 +459,3 @@ func requestOf(t *testing.T, tx *block.Tx) string {
 	}
 	return string(data)
 }
-
-func (*backend) Replay(context.Context, block.Hash) (api.Replay, error) {
-	return api.Replay{}, api.NotFound("no state")
-}

@@ -99,10 +99,6 @@ func (s *Server) routes(scrape http.Handler) []route {
 		name: "getReceipt", summary: "Returns the receipt of a final transaction.", answer: api.Receipt{},
 		params: []param{{name: "hash", value: valueHex32, doc: "The hash of the transaction."}},
 	}, {
-		method: get, path: "/v1/transactions/{hash}/replay", pool: s.reads, handle: s.getReplay,
-		name: "getReplay", summary: "Returns all that is needed to execute a transaction again.", answer: api.Replay{},
-		params: []param{{name: "hash", value: valueHex32, doc: "The hash of the transaction."}},
-	}, {
 		method: get, path: "/v1/blocks", pool: s.reads, handle: s.getBlocks,
 		name: "getBlocks", summary: "Returns final blocks in ascending order.", answer: api.Blocks{},
 		params: []param{

@@ -315,24 +315,6 @@ func (s *Server) getTransaction(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// replayTimeout is the time for one replay. The node executes all blocks since a stored state for it.
-const replayTimeout = 20 * time.Second
-
-// getReplay answers GET /v1/transactions/{hash}/replay.
-func (s *Server) getReplay(w http.ResponseWriter, r *http.Request) error {
-	hash, err := parseTxHash(r)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), replayTimeout)
-	defer cancel()
-	replay, err := s.backend.Replay(ctx, hash)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return api.Rejected("the blocks since the last stored state take too long: lower state.checkpoint_blocks")
-	}
-	return s.router.reply(w, replay, err)
-}
-
 // parseTxHash parses the wildcard {hash} of the path.
 func parseTxHash(r *http.Request) (block.Hash, error) {
 	hash, err := block.ParseHash(r.PathValue("hash"))

@@ -153,8 +153,8 @@ func TestGenesisWithBridges(t *testing.T) {
 	}
 }
 
-// Without the module an App could mint the assets of a bridge. So no block is executed on a state with bridges: neither
-// with a genesis file from before the bridge was added, nor in a replay by a program without the module.
+// Without the module an App could mint the assets of a bridge. So no block is executed on a state with bridges with a
+// genesis file from before the bridge was added.
 func TestStateWithBridgesNeedsTheModule(t *testing.T) {
 	b := newBridgeTest(t, bridgeGenesis(), newMinter())
 	mint := newWallet(0).send(0, `{"type":"mint","asset":"ETH","n":5}`)
@@ -166,26 +166,6 @@ func TestStateWithBridgesNeedsTheModule(t *testing.T) {
 	spec := chain.BuildSpec{Proposer: "a", Term: 1, NowMs: b.s.TimeMs()}
 	if _, _, _, err := stale.Build(b.s.State, spec, []*chain.Tx{tx}); !errors.Is(err, chain.ErrBadGenesis) {
 		t.Errorf("with a stale genesis file: %v", err)
-	}
-
-	zero, _, err := b.e.Genesis(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if tx, err = b.e.Parse(newWallet(0).send(0, `{"type":"mint","asset":"points","n":5}`)); err != nil {
-		t.Fatal(err)
-	}
-	first, _, _ := mustBuild(t, b.e, b.s, tx)
-	nodes, _, err := b.e.Witness(t.Context(), b.s.State, first, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := chain.NewTxReplay(&zero.Header, first, 0, nodes, []chain.Module{Module{}}, newMinter()); err != nil {
-		t.Errorf("a replay with the module: %v", err)
-	}
-	if _, err := chain.NewTxReplay(&zero.Header, first, 0, nodes, nil, newMinter()); !errors.Is(err,
-		chain.ErrBadGenesis) {
-		t.Errorf("a replay without the module: %v", err)
 	}
 }
 

@@ -52,11 +52,6 @@ func (b backend) QueryAt(context.Context, string, url.Values, api.ReadAt) ([]byt
 	return nil, 0, api.NotFound("this ledger answers no queries")
 }
 
-// Replay implements server.Backend.
-func (b backend) Replay(context.Context, block.Hash) (api.Replay, error) {
-	return api.Replay{}, api.NotFound("this ledger replays nothing")
-}
-
 // DryRun implements server.Backend.
 func (b backend) DryRun(context.Context, *block.Tx) (api.DryRun, error) {
 	return api.DryRun{}, api.NotFound("this ledger has no dry runs")
