@@ -9,6 +9,9 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
+// This file encodes the attachments: the chain's parts of votes and heartbeats. The election core carries them as
+// opaque bytes, so it needs no knowledge of blocks.
+
 var errAttachment = errors.New("wrong length or version")
 
 const (
@@ -35,7 +38,8 @@ func decodeRef(b []byte) (r Ref) {
 	return r
 }
 
-// encodePosition returns the attachment of a vote. lost means that the voter lacks some blocks of this position.
+// encodePosition returns the attachment of a vote. lost means that the voter's disk has lost some blocks of this
+// position, so the winner must fetch them elsewhere.
 func encodePosition(r Position, lost bool) []byte {
 	b := appendRef(binary.BigEndian.AppendUint64([]byte{attachmentVersion}, uint64(r.SyncedTerm)), r.Tip)
 	if lost {

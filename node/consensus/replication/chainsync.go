@@ -1,15 +1,23 @@
 package replication
 
 import (
-	"errors"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// syncJob is one SYNC (PROTOCOL R7): it makes the own chain end at target, or contain it, and sets the synced term. One
-// job runs at a time, and scheduleSync selects it.
+// This file has the SYNC, by which a node adopts a chain from elsewhere: as the winner of an election, as the follower
+// of a new leader, after a commit certificate, or to repair its disk.
+//
+// A Raft follower repairs its log entry by entry, and each entry carries its own term. Here one synced term describes
+// the whole chain, and claims that it is a prefix of that term's chain up to at least the takeover block. With half of
+// the new blocks, or with an old tail left in place, the claim would be false, and the node's vote could win a takeover
+// with a chain that lacks a committed block. So a node first gathers and executes all blocks in a cache. Then one
+// atomic write cuts its chain at the fork, appends the blocks and sets the synced term (R7).
+
+// syncJob is one SYNC in progress: it brings the block target into the own chain, and term becomes the synced term. One
+// job runs at a time, and nextSyncJob selects it.
 type syncJob struct {
 	kind   jobKind
 	target Ref
@@ -29,7 +37,8 @@ const (
 	jobRepair                      // the node fetches missing blocks of its own chain (R25)
 )
 
-// scheduleSync selects the next job and advances it. It is called after every change that may affect the choice.
+// scheduleSync selects the next job and advances it. It is called after every change that may affect the choice. A
+// finished job may enable another one; the bound on the loop keeps a single step short.
 func (c *Chain) scheduleSync() {
 	for range 64 {
 		j := c.nextSyncJob()
@@ -46,39 +55,42 @@ func (c *Chain) scheduleSync() {
 	}
 }
 
+// nextSyncJob returns the job that the present state calls for, or nil. A certificate comes first in every role that
+// may sync, because its blocks are certainly committed and no later job will have to cut them.
 func (c *Chain) nextSyncJob() *syncJob {
 	own := Position{c.synced, c.tip}
 	if c.takeover != nil {
-		// A certified block shortens the takeover and may be newer than every vote. After the SYNC write the chain
-		// grows only by proposals.
+		// After the SYNC of the takeover, the chain may grow only by this leader's proposals (R9).
 		if c.takeover.writeSeq != 0 {
 			return nil
 		}
+		// A certified block shortens the takeover, and may be newer than every vote.
 		if j := c.commitSyncJob(own); j != nil {
 			return j
 		}
 		if c.takeover.awaitingVotes {
-			return nil
+			return nil // c.best is not the choice of a majority
 		}
 		j := syncJob{kind: jobTakeover, target: c.best.Tip, term: c.takeover.term, prefer: c.sources}
 		if c.best.Less(own) {
-			j.target = own.Tip // certificates have extended the chain since the vote
+			// Certificates have moved the own chain beyond the chosen position. Going back would cut committed blocks.
+			j.target = own.Tip
 		}
 		return &j
 	}
 	if c.leading {
-		return nil
+		return nil // a leader never adopts another chain in its term (R9)
 	}
 	if j := c.commitSyncJob(own); j != nil {
 		return j
 	}
-	if c.status.Role != core.RoleLeader && c.takeoverBlock != nil && c.synced < c.status.Term && !c.refusing() {
+	if c.mustAdoptLeader() {
 		if j := c.followerSyncJob(); j != nil {
 			return j
 		}
 	}
-	if c.promised != nil && own.Less(*c.promised) &&
-		(!c.repairFailed || c.now.SinceMin(c.repairFailedAt) >= 2*c.opt.MinElection) {
+	repairPaused := c.repairFailed && c.now.SinceMin(c.repairFailedAt) < 2*c.opt.MinElection
+	if c.promised != nil && own.Less(*c.promised) && !repairPaused {
 		return &syncJob{
 			kind: jobRepair, target: c.promised.Tip, term: c.promised.SyncedTerm,
 			prefer: []core.NodeID{c.status.Leader},
@@ -87,14 +99,27 @@ func (c *Chain) nextSyncJob() *syncJob {
 	return nil
 }
 
-// followerSyncJob returns the job of adopting the leader's chain. The commit is above the takeover block only if this
-// node's chain was imported. Then the leader must have committed the same block (I12).
+// mustAdoptLeader reports whether this node has yet to sync its chain to the leader of the present term.
+func (c *Chain) mustAdoptLeader() bool {
+	if c.status.Role == core.RoleLeader || c.takeoverBlock == nil {
+		return false // no other node has announced a takeover in this term
+	}
+	// A node that has refused one of the leader's blocks would only fail on it again.
+	return c.synced < c.status.Term && !c.refusing()
+}
+
+// followerSyncJob returns the job of adopting the leader's chain up to the takeover block, or nil if that is impossible
+// now. Any own blocks beyond the takeover block are cut. They are not committed, because the takeover block covers all
+// commits of earlier terms (I9).
 func (c *Chain) followerSyncJob() *syncJob {
 	if c.atEndOfCode() && c.takeoverBlock.Height > c.commit.Height {
-		return nil
+		return nil // this program cannot execute the blocks
 	}
 	j := syncJob{kind: jobSync, target: *c.takeoverBlock, term: c.status.Term, prefer: []core.NodeID{c.status.Leader}}
 	if c.commit.Height > j.target.Height {
+		// Only an imported chain can be committed beyond the takeover block without being synced to this term.
+		// Committed blocks are never cut (I12), so the node syncs to its own commit instead. It waits until the leader
+		// announces the same commit, which proves that the block is in the leader's chain.
 		if c.leaderCommitRef != c.commit {
 			return nil
 		}
@@ -103,38 +128,28 @@ func (c *Chain) followerSyncJob() *syncJob {
 	return &j
 }
 
-// commitSyncJob returns the job for a certificate that is newer than the own position, if there is one. It prefers the
-// lowest certificate whose block is here, so that each series of certificates becomes one record, and otherwise takes
-// the greatest.
+// commitSyncJob returns the job for the certificate that should be applied next, or nil if there is none.
 func (c *Chain) commitSyncJob(own Position) *syncJob {
-	var best *certificate
-	if c.certFailed && c.now.SinceMin(c.certFailedAt) < 2*c.opt.MinElection || c.atEndOfCode() {
-		return nil
+	if c.certFailed && c.now.SinceMin(c.certFailedAt) < 2*c.opt.MinElection {
+		return nil // a certified block has just failed here, see onNotReproducible
 	}
+	if c.atEndOfCode() {
+		return nil // this program cannot execute any later block
+	}
+	var best *certificate
 	for i := range c.certs {
 		r := &c.certs[i]
-		have := c.has(r.Ref)
-		if !have {
+		if !c.has(r.Ref) {
 			if !own.Less(Position{r.CTerm, r.Ref}) && !c.lost(r.Ref) {
-				continue // R11 accepts only newer positions
+				// Adopting the block could cut blocks that this node has acknowledged. A SYNC must lead to a greater
+				// position, so that no vote reports less than an earlier Ack (R11, I4).
+				continue
 			}
-			if r.CTerm == c.status.Term && c.synced == c.status.Term &&
-				c.now.SinceMin(c.lastProposalAt) < c.opt.MinElection/2 {
-				continue // the leader's proposals will bring it
+			if r.CTerm == c.status.Term && c.receivesProposals() {
+				continue // a proposal will bring the block, and a fetch would transfer it twice
 			}
 		}
-		near := have || c.bodies[r.Ref.Hash] != nil
-		switch {
-		case best == nil:
-			best = r
-		case have && c.has(best.Ref):
-			if r.Ref.Height > best.Ref.Height {
-				best = r
-			}
-		case near && (c.bodies[best.Ref.Hash] == nil && !c.has(best.Ref) || r.Ref.Height < best.Ref.Height):
-			best = r
-		case !near && c.bodies[best.Ref.Hash] == nil && !c.has(best.Ref) &&
-			(Position{best.CTerm, best.Ref}).Less(Position{r.CTerm, r.Ref}):
+		if best == nil || c.appliesBefore(r, best) {
 			best = r
 		}
 	}
@@ -147,13 +162,41 @@ func (c *Chain) commitSyncJob(own Position) *syncJob {
 	}
 }
 
-// lost reports whether this node has lost a committed block above its tip (PROTOCOL R25). The term of the certificate
-// may be older than the synced term, because the chain of the synced term's leader had the block at its takeover (I9).
+// receivesProposals reports whether the own chain is synced to the present leader, and its proposals are arriving.
+func (c *Chain) receivesProposals() bool {
+	return c.synced == c.status.Term && c.now.SinceMin(c.lastProposalAt) < c.opt.MinElection/2
+}
+
+// appliesBefore reports whether the certificate a should be applied before b. Any order is safe; this one saves work.
+func (c *Chain) appliesBefore(a, b *certificate) bool {
+	aInChain, bInChain := c.has(a.Ref), c.has(b.Ref)
+	aHere := aInChain || c.bodies[a.Ref.Hash] != nil
+	bHere := bInChain || c.bodies[b.Ref.Hash] != nil
+	switch {
+	case aInChain && bInChain:
+		// The higher commit includes the lower one.
+		return a.Ref.Height > b.Ref.Height
+	case aHere && bHere:
+		// In ascending order, each run of fetched blocks is stored with its own certificate.
+		return a.Ref.Height < b.Ref.Height
+	case aHere != bHere:
+		// A block that is here needs no fetch.
+		return aHere
+	default:
+		// A fetch towards the newer block brings the older one too.
+		return Position{b.CTerm, b.Ref}.Less(Position{a.CTerm, a.Ref})
+	}
+}
+
+// lost reports whether a committed block is one that this node's disk has lost. Its certificate is accepted even if its
+// term is older than the synced term. The leader of the synced term had the block at its takeover (I9), so the block
+// belongs to the own chain (R25).
 func (c *Chain) lost(committed Ref) bool {
 	return c.promised != nil && committed.Height > c.tip.Height
 }
 
-// advanceSync advances the job. It returns true when the job is done and another one may be due.
+// advanceSync takes the next step of the job: it fetches the missing blocks, has them executed, and finally writes the
+// SYNC. It returns true when the job has ended and another one may be due.
 func (c *Chain) advanceSync() bool {
 	j := c.job
 	if c.has(j.target) {
@@ -164,6 +207,7 @@ func (c *Chain) advanceSync() bool {
 		c.fetch(j)
 		return false
 	}
+	// All executions are requested at once. The SYNC waits until each block has reproduced its state root.
 	ok := true
 	for _, b := range path {
 		reproduced, known := c.requestExecution(b)
@@ -179,12 +223,15 @@ func (c *Chain) advanceSync() bool {
 }
 
 // missingBlocks returns the blocks from the fork with the own chain up to target, in ascending order. It returns false
-// if a block has to be fetched.
+// if one of them has to be fetched. It follows the parent hashes down from target, so the result is the right chain
+// whichever peers the blocks came from.
 func (c *Chain) missingBlocks(target Ref) ([]*block.Block, bool) {
 	var rev []*block.Block
 	at := target
 	for !c.has(at) {
 		if at.Height <= c.commit.Height {
+			// The target contradicts a committed block. The protocol rules that out, so this is a fault, and the node
+			// keeps its chain.
 			c.alarm("I8: %v forks below the own commit %v", target, c.commit)
 			return nil, false
 		}
@@ -199,7 +246,8 @@ func (c *Chain) missingBlocks(target Ref) ([]*block.Block, bool) {
 	return rev, true
 }
 
-// writeSync writes SYNC, the atomic record of R7: cut at the fork, append, set the synced term.
+// writeSync ends a job whose blocks are all executed. It queues the SYNC, which cuts the own chain above fork, appends
+// path and sets the synced term.
 func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bool {
 	syncedTerm := j.term
 	switch j.kind {
@@ -207,13 +255,18 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 		c.takeover.writeSeq = c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
 		c.event(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
 		c.command(core.CmdProgress, syncedTerm)
+		// The election core now stores its part of the takeover. tryLead waits for both writes.
 		c.command(core.CmdTakeoverWriting, syncedTerm)
 	case jobSync:
 		c.syncRecord(fork, path, syncedTerm)
 		c.event(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
-		c.ackDue = true
+		c.ackDue = true // the leader sends no proposals before the first Ack
 	case jobCommit:
-		if syncedTerm = max(syncedTerm, c.synced); (Position{c.synced, c.tip}).Less(Position{syncedTerm, j.target}) {
+		// A certified block is at or above the takeover block of the certificate's term, so the chain up to it is
+		// synced to that term. If the own position is that far already, only the commit moves: a SYNC would cut later
+		// blocks that this node may have acknowledged (R11).
+		syncedTerm = max(syncedTerm, c.synced)
+		if (Position{c.synced, c.tip}).Less(Position{syncedTerm, j.target}) {
 			c.syncRecord(fork, path, syncedTerm)
 			c.event(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
 		}
@@ -225,11 +278,13 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 	return true
 }
 
-// syncRecord queues a SYNC: the cut, the blocks and the synced term are one write (PROTOCOL R7).
+// syncRecord queues the cut, the blocks and the synced term as one write, so that a crash leaves all of them or none
+// (R7).
 func (c *Chain) syncRecord(fork block.Height, path []*block.Block, syncedTerm core.Term) {
 	c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
 }
 
+// cutAt returns the Write.Cut that drops the blocks above h, or nil if the chain has none.
 func cutAt(h, tip block.Height) *block.Height {
 	if h >= tip {
 		return nil
@@ -237,7 +292,8 @@ func cutAt(h, tip block.Height) *block.Height {
 	return &h
 }
 
-// onNotReproducible handles a block of a job that cannot be reproduced here (R13).
+// onNotReproducible ends a job because one of its blocks cannot be reproduced here. A node never appends such a block
+// (R13). It returns true if another job may be due at once.
 func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 	ref := Ref{b.Header.Height, b.Hash()}
 	if c.lastNotReproducible != ref && !c.lacksCode(b) {
@@ -246,6 +302,7 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 	}
 	switch j.kind {
 	case jobTakeover:
+		// The votes of another majority may lead to a chain without the block.
 		if c.takeover.notReproducible == nil {
 			c.takeover.notReproducible = map[Ref]bool{}
 		}
@@ -254,142 +311,32 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 		c.job = nil
 		return true
 	case jobSync:
-		// A Nack would keep this node from acknowledging after its snapshot, and no leader may cut a committed block.
+		// A block that is known to be committed gets no Nack. No leader may drop it, and the Nack would keep this node
+		// from acknowledging after a snapshot has taken it past the block.
 		certified := slices.ContainsFunc(c.certs, func(k certificate) bool { return k.Ref.Height >= ref.Height })
 		if !c.lacksCode(b) && !certified {
 			c.nack(ref)
 		}
 	case jobCommit:
-		// The block is committed, so the fault is here. The job is tried again after a while.
-		c.certFailed, c.certFailedAt = true, c.now
+		// The block is committed, so a majority has reproduced it and the fault is here. The job is tried again after a
+		// while, and the event lets the driver look for a snapshot.
+		c.certFailed = true
+		c.certFailedAt = c.now
 		if !c.lacksCode(b) {
 			c.event(Event{Kind: EventNotReproduced, Ref: ref})
 		}
 	case jobRepair:
-		// Some node has executed the block before. The job is tried again after a while.
-		c.repairFailed, c.repairFailedAt = true, c.now
+		// The block was reproduced before the disk lost it, so the fault may pass. The job is tried again after a
+		// while.
+		c.repairFailed = true
+		c.repairFailedAt = c.now
 	}
 	c.job = nil
 	return false
 }
 
-// fetch requests the blocks that the job lacks. One request runs at a time.
-func (c *Chain) fetch(j *syncJob) {
-	wait := c.opt.MinElection / 8
-	if j.kind == jobRepair {
-		wait = c.opt.MinElection // it is not urgent, and may last until another node is back
-	}
-	if (j.kind == jobSync || j.kind == jobCommit) && c.waitsForSnapshot() {
-		return
-	}
-	if c.fetching != 0 || c.fetchWait && c.now.SinceMin(c.fetchAt) < wait {
-		return
-	}
-	var from []core.NodeID
-	add := func(id core.NodeID) {
-		if id != "" && id != c.opt.ID && !slices.Contains(from, id) {
-			from = append(from, id)
-		}
-	}
-	for _, id := range j.prefer {
-		add(id)
-	}
-	for _, m := range c.status.Cfg.Members {
-		add(m.ID)
-	}
-	if len(from) == 0 || j.target.Height <= c.commit.Height {
-		return
-	}
-	c.fetchWait = false
-	c.fetchID++
-	c.fetching, c.fetchPeer = c.fetchID, c.pickPeer(from)
-	c.out.Fetches = append(c.out.Fetches, Fetch{
-		ID: c.fetchID, Peer: c.fetchPeer, From: c.commit.Height + 1, To: j.target,
-		Within: c.backedOff(4 * c.opt.MinElection),
-	})
-}
-
-// pickPeer returns the first peer without a recent failure, or else the one with the oldest failure. Failures are
-// remembered across jobs, because catching up takes many jobs, and each would wait for the same dead peer.
-func (c *Chain) pickPeer(from []core.NodeID) core.NodeID {
-	oldest := from[0]
-	for _, id := range from {
-		at, bad := c.fetchFailures[id]
-		if !bad || c.now.SinceMin(at) > 4*c.opt.MinElection {
-			return id
-		}
-		if at.Mono < c.fetchFailures[oldest].Mono {
-			oldest = id
-		}
-	}
-	return oldest
-}
-
-// Fetched reports the answer to a Fetch: blocks of the peer's chain from the requested height, in ascending order, or
-// an error. A *PrunedError means that the peer has pruned them. The driver has only decoded the blocks.
-func (c *Chain) Fetched(now core.Instant, id uint64, blocks []Certified, err error) {
-	c.now = now
-	if id != c.fetching {
-		return
-	}
-	c.fetching = 0
-	news := false
-	// consecutive blocks with certificates of one term, and of one code version: this node may lack the next
-	var runs []CommitRecord
-	parent, version := c.commit, ""
-	for i, b := range blocks {
-		if i == 0 && b.Block.Header.Height != parent.Height+1 {
-			// The commit has changed since the request. Only linked blocks are useful.
-			if b.Block.Header.Height == 0 || b.Block.Header.Height > parent.Height+1 {
-				break
-			}
-			parent = Ref{b.Block.Header.Height - 1, b.Block.Header.Parent}
-		}
-		if b.Block.Header.Height != parent.Height+1 || b.Block.Header.Parent != parent.Hash {
-			break
-		}
-		parent = Ref{b.Block.Header.Height, b.Block.Hash()}
-		sameVersion := b.Block.Header.ChainVersion == version
-		version = b.Block.Header.ChainVersion
-		if parent.Height <= c.commit.Height {
-			continue
-		}
-		if !c.has(parent) && c.bodies[parent.Hash] == nil {
-			news = true
-			c.keepBody(b.Block)
-		}
-		switch {
-		case b.CTerm == 0:
-		case len(runs) > 0 && sameVersion && runs[len(runs)-1].CTerm == b.CTerm &&
-			runs[len(runs)-1].Ref.Height+1 == parent.Height:
-			runs[len(runs)-1].Ref = parent
-		default:
-			runs = append(runs, CommitRecord{Ref: parent, CTerm: b.CTerm, From: parent.Height})
-		}
-	}
-	for _, r := range runs {
-		news = c.addCertificate(r, c.fetchPeer) || news
-	}
-	if gone := (*PrunedError)(nil); errors.As(err, &gone) && c.commit.Height+1 < gone.Base {
-		c.event(Event{Kind: EventPruned, Ref: Ref{Height: gone.Base}, Peer: c.fetchPeer})
-		if t := c.takeover; t != nil && t.writeSeq == 0 {
-			c.giveUp(reasonPruned) // a leader cannot install a snapshot, and another node may be able to lead
-		}
-	}
-	if err != nil || !news {
-		c.fetchFailures[c.fetchPeer] = now
-		c.fetchWait, c.fetchAt = true, now
-	} else {
-		delete(c.fetchFailures, c.fetchPeer)
-		if c.takeover != nil {
-			c.takeover.progressAt = now
-			c.command(core.CmdProgress, c.takeover.term)
-		}
-	}
-	c.scheduleSync()
-}
-
-// addCertificate records a certificate. It returns false if it is not new.
+// addCertificate records a certificate until commitSyncJob applies it. It returns false if the certificate adds nothing
+// to the own commit and the recorded ones.
 func (c *Chain) addCertificate(r CommitRecord, from core.NodeID) bool {
 	if r.Ref.Height <= c.commit.Height {
 		if r.Ref.Height == c.commit.Height && r.Ref.Hash != c.commit.Hash {
@@ -412,28 +359,37 @@ func (c *Chain) addCertificate(r CommitRecord, from core.NodeID) bool {
 	return true
 }
 
-// observeTerm reports to the election core that a leader of a term has committed a block.
+// observeTerm passes the term of a certificate to the election core. The certificate proves that the term has had a
+// leader. So the node enters that term if it is behind, and gives no vote in it any more, which could only help to
+// elect a second leader (R11).
 func (c *Chain) observeTerm(t core.Term) {
-	if t > c.status.Term || t == c.status.Term && c.status.Vote.Kind == core.VoteNone {
+	mayStillVote := t == c.status.Term && c.status.Vote.Kind == core.VoteNone
+	if t > c.status.Term || mayStillVote {
 		c.command(core.CmdObserveTerm, t)
 	}
 }
 
-// setCommit sets the commit according to a certificate whose block is in the own chain (PROTOCOL R10, R11).
+// setCommit moves the commit up to a block of the own chain. The leader calls it when it has counted a majority (R10),
+// and any node when it applies a certificate (R11).
 func (c *Chain) setCommit(r CommitRecord) {
 	if r.Ref.Height <= c.commit.Height {
 		c.forgetUpTo(r.Ref.Height)
 		return
 	}
 	invariant(c.has(r.Ref), "I8: commit %v is not in the own chain", r.Ref)
+	// The certificate is stored for the newly committed heights, so that this node can pass it on. It is not valid
+	// below the takeover block of its term, see CommitRecord. For the present term that block is known.
 	rec := r
 	if c.takeoverBlock != nil && r.CTerm == c.status.Term {
 		rec.From = max(c.takeoverBlock.Height, c.commit.Height+1)
 	}
 	rec.From = max(rec.From, c.commit.Height+1)
-	c.commit, c.commitTerm = r.Ref, r.CTerm
+	c.commit = r.Ref
+	c.commitTerm = r.CTerm
 	c.lastCommit = c.now
 	c.status.Backoff = 0 // the election core does the same for CmdCommitted
+	// Like Raft's commit index, the commit needs no fsync. The blocks are durable on a majority, so a node that forgets
+	// the commit in a crash learns it again.
 	c.seq++
 	c.writes = append(c.writes, pendingWrite{
 		seq: c.seq, position: Position{c.synced, c.tip}, fork: c.tip.Height,

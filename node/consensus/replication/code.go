@@ -7,14 +7,18 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// A chain may switch to another version of the application's code, see PROTOCOL U1 to U9. Nodes whose programs lack
-// that code stay at the last old block. Each acknowledgement reports whether its sender has the code of the next block,
-// so that the votes can follow the code.
+// This file handles the switch of a chain to another version of the application's code. It concerns progress only: no
+// rule here decides which block is committed.
+//
+// A node whose program lacks the new code stays at the last block of the old version. If too many voters are such
+// nodes, no new block can be committed. So each Ack reports whether its sender has the code of the next block, and the
+// leader moves the votes to the nodes that have it before it builds the first new block. These are the rules U2, U3 and
+// U9 of node/chain/PROTOCOL.md.
 
 // allVotersTimeouts is how long the leader waits for votes that move to nodes with the code, in election timeouts.
 const allVotersTimeouts = 2
 
-// NextCode says which code the block after a block needs.
+// NextCode describes the code that is needed for the block after a given block.
 type NextCode struct {
 	// Missing is set if the node's program does not have that code.
 	Missing bool
@@ -36,23 +40,30 @@ func (c *Chain) endsAt(h block.Hash) bool {
 	return c.codeAfter(h).Missing
 }
 
-// lacksCode reports whether this node has no code for b (PROTOCOL U2). That is no verdict on the block: the node sends
-// no Nack. It ends its chain at the parent, and acknowledges that.
+// lacksCode reports whether this node has no code for b. The block may well be valid, so the node sends no Nack;
+// otherwise old programs would make every leader drop the first new block and step down. The node's chain ends at the
+// parent, and it acknowledges that (U2).
 func (c *Chain) lacksCode(b *block.Block) bool { return c.endsAt(b.Header.Parent) }
 
-// atEndOfCode reports whether all later blocks of the chain need code that this node does not have.
+// atEndOfCode reports whether this node has committed the last block that its program can execute (U3).
 func (c *Chain) atEndOfCode() bool { return c.endsAt(c.commit.Hash) }
 
-// hasNext reports whether a follower is known to have the code of the block after the newest commit (PROTOCOL U9).
+// hasNext reports whether a follower is known to have the code of the block after the newest commit. An Ack describes
+// only the block after the acknowledged one, so it proves nothing about the present version until the follower has
+// reached the last switch (U9).
 func (c *Chain) hasNext(p *followerProgress) bool {
 	return !p.noCode && p.match.Height >= c.codeAfter(c.commit.Hash).Since
 }
 
-// Outdated implements core.Hook (PROTOCOL U9). An uncommitted last block of a version may still be replaced, so it does
-// not count.
+// Outdated implements core.Hook. It reports whether a member's program cannot execute the next block, so that the
+// member should lose its vote (U9). The member's last block must be committed: an uncommitted block may still be
+// replaced by one that switches nothing.
 func (c *Chain) Outdated(id core.NodeID) bool {
 	p := c.peers[id]
-	return c.leading && p != nil && p.noCode && p.match.Height <= c.commit.Height
+	if !c.leading || p == nil {
+		return false
+	}
+	return p.noCode && p.match.Height <= c.commit.Height
 }
 
 // atSwitch reports whether the tip is the last block of a version.
@@ -66,10 +77,13 @@ type Election interface {
 	PendingVotes(now core.Instant) []core.NodeID
 }
 
-// MayActivate reports whether this leader may build the first block of a version: the last block of the version before
-// is committed, and a majority of the voters is known to have the new code (PROTOCOL U9). Otherwise no block could be
-// committed, and no later leader could change the voters (R14). With a bare majority the next failure would have the
-// same effect. So the leader waits for a while if learners with the code can get the votes of voters without it.
+// MayActivate reports whether this leader may build the first block of a version. The last block of the previous
+// version must be committed, and a majority of the voters must be known to have the new code (U9).
+//
+// Without that majority the new block could not be committed. Nor could the voters be changed to fix that: a later
+// leader would inherit the block, and MayReconfigure waits until a majority has acknowledged it. With a bare majority,
+// one more failure has the same effect. So the leader also waits a while if votes are about to move to nodes with the
+// code.
 func (c *Chain) MayActivate(e Election) bool {
 	if !c.beforeActivation() || c.votersWithCode() < c.status.DurableCfg.Majority() {
 		return false
@@ -77,14 +91,18 @@ func (c *Chain) MayActivate(e Election) bool {
 	return !c.AwaitsVoters() || !c.votesMove(e)
 }
 
-// AwaitsVoters implements core.Hook (PROTOCOL U9).
+// AwaitsVoters implements core.Hook. It reports whether the first block of a version waits for more voters with its
+// code. The election core then promotes learners without the usual delay (U9).
 func (c *Chain) AwaitsVoters() bool {
 	if !c.beforeActivation() {
 		return false
 	}
 	have, cfg := c.votersWithCode(), c.status.DurableCfg
-	return have < cfg.Majority() ||
-		have < len(cfg.Voters()) && c.now.SinceMin(c.lastCommit) < allVotersTimeouts*c.opt.MinElection
+	if have < cfg.Majority() {
+		return true
+	}
+	// A majority is enough to go on, so the wait for the remaining voters is limited.
+	return have < len(cfg.Voters()) && c.now.SinceMin(c.lastCommit) < allVotersTimeouts*c.opt.MinElection
 }
 
 // beforeActivation reports whether this node leads, and its tip is the committed last block of a version.
@@ -93,19 +111,27 @@ func (c *Chain) beforeActivation() bool { return c.leading && c.atSwitch() && c.
 // votersWithCode counts the voters that are known to have the tip and the code of the next block.
 func (c *Chain) votersWithCode() (have int) {
 	for _, id := range c.status.DurableCfg.Voters() {
-		if id == c.opt.ID && !c.endsAt(c.tip.Hash) || c.TransferReady(id) {
+		selfWithCode := id == c.opt.ID && !c.endsAt(c.tip.Hash)
+		if selfWithCode || c.TransferReady(id) {
 			have++
 		}
 	}
 	return have
 }
 
-// votesMove reports whether the voters are about to change. A learner counts until it has reported that it lacks the
-// code: an observer first has to install the state of the tip.
+// votesMove reports whether the set of voters is about to change.
 func (c *Chain) votesMove(e Election) bool {
-	return c.status.Cfg.Version != c.status.DurableCfg.Version ||
-		slices.ContainsFunc(e.PendingVotes(c.now), func(id core.NodeID) bool {
-			p := c.peers[id]
-			return c.status.Cfg.IsVoter(id) || p == nil || p.match != c.tip || !p.noCode
-		})
+	if c.status.Cfg.Version != c.status.DurableCfg.Version {
+		return true // a change is being written
+	}
+	return slices.ContainsFunc(e.PendingVotes(c.now), func(id core.NodeID) bool {
+		if c.status.Cfg.IsVoter(id) {
+			return true // it is about to be demoted
+		}
+		// A learner may be promoted unless it has reported at the tip that it lacks the code. Its silence proves
+		// nothing: a node with only the new code has to install the state of the tip before it can report.
+		p := c.peers[id]
+		lacksCode := p != nil && p.match == c.tip && p.noCode
+		return !lacksCode
+	})
 }

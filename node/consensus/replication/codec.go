@@ -21,7 +21,7 @@ const (
 	prunedAnswer = 2  // in place of the version: the answer holds the lowest height with blocks
 	messageLen   = 17 // number of fields of a message
 	maxIDBytes   = 64
-	headBytes    = 384 // a message is not longer, without its block and its signatures
+	headBytes    = 384 // upper bound of a message without its block and its signatures
 )
 
 // EncodeMessage encodes a message as a msgpack array of fixed length. A block is encoded as in package block.
@@ -116,7 +116,8 @@ func DecodeMessage(b []byte) (Message, error) {
 		d.Fail("type %d", m.Type)
 	}
 	d.Fixed(m.ClusterID[:])
-	m.From, m.To = core.NodeID(d.Bytes(maxIDBytes)), core.NodeID(d.Bytes(maxIDBytes))
+	m.From = core.NodeID(d.Bytes(maxIDBytes))
+	m.To = core.NodeID(d.Bytes(maxIDBytes))
 	d.Fixed(m.Inc[:])
 	m.Boot = d.Uint()
 	m.Session = d.Uint()
@@ -127,6 +128,7 @@ func DecodeMessage(b []byte) (Message, error) {
 	m.NoCode = d.Bool()
 	m.Commit = d.ref()
 	m.Signatures = ReadSignatures(d.Reader)
+	// The signatures end at Ref and must not reach below height 1.
 	if n := block.Height(len(m.Signatures)); n > m.Ref.Height {
 		d.Fail("%v of %v with %d signatures", m.Type, m.Ref, n)
 	}
@@ -188,7 +190,8 @@ func DecodeCertified(b []byte) ([]Certified, error) {
 	for i := 0; i < n/3 && d.Err() == nil; i++ {
 		c := Certified{CTerm: core.Term(d.Uint())}
 		d.Fixed(c.Signature[:])
-		if c.Block = d.block(); c.Block == nil {
+		c.Block = d.block()
+		if c.Block == nil {
 			d.Fail("no block")
 			break
 		}
@@ -201,7 +204,9 @@ func DecodeCertified(b []byte) ([]Certified, error) {
 }
 
 // Address fills in the sender's part of a message header, which the election core provides for its current term. It
-// returns false if the term has changed since the message was created; the message must not be sent then (PROTOCOL R1).
+// returns false if the term has changed since the message was created, and the message must then be dropped. An Ack
+// that left under the new term would count for a leader whose chain this node has not adopted. Under the old term it
+// could promise more than the node's vote has reported (R1).
 func (c *Chain) Address(h core.Header, m *Message) bool {
 	if m.Term != h.Term {
 		return false
@@ -211,17 +216,32 @@ func (c *Chain) Address(h core.Header, m *Message) bool {
 	return true
 }
 
-// Deliver passes a message of the chain layer to both cores (PROTOCOL R1 to R3). A certificate counts from any node of
-// the cluster. Any other message counts only if the election core admits its header in the same step.
+// Deliver passes a message of another node to the chain. The election core checks the message first, in the same step,
+// so that the term cannot change between the check and the effect (R1).
 func Deliver(now core.Instant, el *core.Core, ch *Chain, m Message) {
 	if m.Type == MsgCommitted {
+		// A certificate is true whatever the term and the membership of its sender. It only has to be of this cluster
+		// (R11).
 		if own := el.Header(m.From).ClusterID; own == (core.ClusterID{}) || m.ClusterID != own {
 			return
 		}
 		ch.Committed(now, m)
-	} else if el.Admit(now, m.Header, m.FromLeader()) &&
-		(m.Type != MsgAck || el.Acknowledged(m.Header, core.Position{Synced: m.Term, Height: uint64(m.Ref.Height)})) {
+	} else if admit(now, el, m) {
 		ch.Step(now, m)
 	}
 	el.Process(now)
+}
+
+// admit reports whether the election core accepts a message. The sender must be a member and in the present term; a
+// higher term first makes this node a follower in it (R2, R3).
+func admit(now core.Instant, el *core.Core, m Message) bool {
+	if !el.Admit(now, m.Header, m.FromLeader()) {
+		return false
+	}
+	if m.Type != MsgAck {
+		return true
+	}
+	// The election core remembers the acknowledged position. If the sender ever restarts with less, its data directory
+	// is a stale copy, and its messages no longer count (R3).
+	return el.Acknowledged(m.Header, core.Position{Synced: m.Term, Height: uint64(m.Ref.Height)})
 }

@@ -1,11 +1,36 @@
 // Package replication makes blocks durable on a majority of the voters before anybody signs them. It is a pure core:
-// one struct, [Chain], that one caller steps. It does no I/O, reads no clock and starts no goroutine. It implements the
-// chain layer of PROTOCOL.md (R7 to R13, R19, R20), and takes part in elections as the core.Hook of raftify/core.
+// one struct, [Chain], that one caller steps. It does no I/O, reads no clock and starts no goroutine. raftify/core
+// elects the leader, and calls the Chain as its core.Hook. The driver is the code that steps both and carries out their
+// actions: node/consensus.
+//
+// Numbers in comments, such as R10 or I8, refer to the rules and invariants of raftify/PROTOCOL.md, which names their
+// tests.
 //
 // # Promise
 //
 // At most one block is ever committed at a height (I8), and every later leader has it in its chain (I9). Only committed
 // blocks are signed. So no two different blocks of one height are ever signed.
+//
+// # Differences from Raft
+//
+// The chain is the log, and a block is an entry. Terms, majorities and one leader for each term are as in Raft. The
+// differences are:
+//
+//   - Voters do not compare logs, so the winner of an election may lack committed blocks. Each vote reports the voter's
+//     [Position], and the winner adopts the greatest one before it proposes. This is the takeover, and the winner's tip
+//     at its end is the takeover block (takeover.go).
+//   - A position is (synced term, height), not the term and index of the last entry. The synced term is the term of the
+//     last leader whose chain the node has adopted. The adoption is one atomic write, called SYNC (chainsync.go).
+//   - A follower acknowledges only after its SYNC to the leader's term. So the leader can commit inherited blocks by
+//     counting acknowledgements, without an entry of its own term (tryCommit in leader.go).
+//   - A block is executed before it is appended, not after its commit. A follower that gets another state root refuses
+//     the block (follower.go).
+//   - A commit travels as a certificate (term, height, hash) that any node can pass on. A node that lacks blocks
+//     fetches them from any member (relay.go, fetch.go), or installs a snapshot (installsnapshot.go).
+//   - The members are not entries of the log. The election core keeps them, and asks [Chain.MayReconfigure] before each
+//     change.
+//
+// Read [Position] first, then takeover.go, ack in follower.go, and tryCommit.
 //
 // # Leader and follower
 //
@@ -16,15 +41,9 @@
 //	                     v                           v  |
 //	                  step down <------ higher term, no quorum, no commit in time, block refused
 //
-// A new leader adopts the greatest position of the majority that elected it: it fetches the blocks, executes them and
-// writes SYNC(T), one atomic record (takeover.go, chainsync.go). Then its chain only grows (R9). A follower does the
-// same with the leader's takeover block, cuts its own tail where it differs, and acknowledges only after that
-// (follower.go). A height at or above the takeover block is committed when a majority has acknowledged it in this term
-// (leader.go).
-//
-// A commit certificate (cterm, height, hash) proves that the leader of cterm counted this commit. Any node can send it
-// at any time (R11). A node that receives no heartbeats asks the other members for certificates (relay.go). A node that
-// lacks much can install a snapshot instead of executing all blocks (installsnapshot.go).
+// Within its term a leader only appends to its chain (R9). A follower adopts that chain up to the takeover block, and
+// cuts its own tail. Then it executes, appends and acknowledges the leader's proposals. A height at or above the
+// takeover block is committed when a majority has acknowledged it in this term (R10).
 //
 // # Messages
 //
@@ -42,12 +61,13 @@
 // The chain in memory includes writes that are not durable yet; positions and acknowledgements never do.
 //
 // A block is appended only after its state root was reproduced here. [Ready] asks for the execution, [Chain.Executed]
-// returns the result, and the conditions of R8 are checked again in the step that appends the block.
+// returns the result, and the term and the tip are checked again in the step that appends the block, because they
+// may have changed during the execution (R8).
 //
 // # Limits
 //
-//   - Damage at or below the commit is repaired elsewhere. Blocks above it are fetched again (Options.PromisedPosition,
-//     R25). Until then the node does not campaign or acknowledge.
+//   - This package does not repair damaged blocks at or below the commit. It fetches lost blocks above the commit again
+//     (Options.PromisedPosition), and until then the node neither campaigns nor acknowledges (R25).
 //   - Uncommitted blocks are bounded by MaxInflight, and blocks of other chains by number and size.
 //   - A follower that lacks more blocks than the leader has in memory fetches them in batches, from any node.
 package replication

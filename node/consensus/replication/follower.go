@@ -5,7 +5,11 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Step processes a message that core.Core.Admit has accepted.
+// This file has the follower once its chain is synced to the leader's term: it executes proposals, appends them and
+// acknowledges them. chainsync.go brings the chain to that point.
+
+// Step processes a message that core.Core.Admit has accepted. So its sender is a member, and its term is the present
+// one.
 func (c *Chain) Step(now core.Instant, m Message) {
 	c.now = now
 	switch m.Type {
@@ -16,24 +20,19 @@ func (c *Chain) Step(now core.Instant, m Message) {
 	case MsgNack:
 		c.stepNack(m)
 	case MsgProbe:
-		switch {
-		case m.Ref.Height <= c.execTip().Height || c.atEndOfCode():
-		case c.nacked == c.status.Term && !c.refusing(): // it has restarted, and needs the block to refuse it again
-			c.send(m.From, Message{Type: MsgNack, Resend: true})
-		default:
-			c.askResend(m.From)
-		}
-	case MsgCommitted:
+		c.stepProbe(m)
+	case MsgCommitted: // Deliver passes it to Committed instead
 	case msgEnd:
 	}
 }
 
-// Committed processes a certificate. It counts in any term and from any node, member or not (PROTOCOL R11). With Resend
-// the sender asks for later ones.
+// Committed processes a commit certificate. A commit stays true for ever, so the certificate counts in any term and
+// from any node of the cluster, member or not. That lets a node catch up when it cannot reach the leader (R11). With
+// Resend the sender also asks for later certificates.
 func (c *Chain) Committed(now core.Instant, m Message) {
 	c.now = now
-	if m.Ref.Height > 0 && m.CTerm > 0 &&
-		c.addCertificate(CommitRecord{Ref: m.Ref, CTerm: m.CTerm, From: m.Ref.Height}, m.From) {
+	certified := m.Ref.Height > 0 && m.CTerm > 0 // a node that only asks may have no certificate of its own
+	if certified && c.addCertificate(CommitRecord{Ref: m.Ref, CTerm: m.CTerm, From: m.Ref.Height}, m.From) {
 		c.scheduleSync()
 		c.ack()
 	}
@@ -49,7 +48,12 @@ func (c *Chain) execTip() Ref {
 	return c.tip
 }
 
-// stepProp implements R8.
+// stepProp handles a proposal of the present leader. The block is appended if the own chain is synced to this term, the
+// block's parent is the tip, and its execution gives its state root (R8). stepProp only starts the execution; advance
+// appends the block.
+//
+// Unlike Raft's AppendEntries, a proposal never cuts the follower's chain. A synced chain is a prefix of the leader's,
+// so there can be no conflict.
 func (c *Chain) stepProp(m Message) {
 	b := m.Block
 	if b == nil || c.status.Role == core.RoleLeader {
@@ -62,16 +66,20 @@ func (c *Chain) stepProp(m Message) {
 	c.onLeaderCommit(m.Commit, m.Term)
 	defer c.ack()
 	if c.atEndOfCode() {
+		// This program cannot execute any later block, see code.go.
 		c.scheduleSync()
 		return
 	}
 	if c.has(ref) {
+		// The leader repeats a block, so the acknowledgement may have been lost.
 		c.ackDue = c.ackDue || c.synced == c.status.Term
 		c.scheduleSync()
 		return
 	}
 	c.keepBody(b)
 	if c.synced != c.status.Term || c.refusing() {
+		// The own chain may still differ from the leader's, or this node has refused an earlier block. The block stays
+		// in the cache, where a SYNC finds it without a fetch.
 		c.scheduleSync()
 		return
 	}
@@ -81,27 +89,59 @@ func (c *Chain) stepProp(m Message) {
 		c.requestExecution(b)
 		c.advance()
 	case ref.Height > tip.Height+1:
-		c.askResend(m.From)
+		c.askResend(m.From) // the blocks in between were lost
 	}
 	c.scheduleSync()
 }
 
-// askResend asks the leader for the blocks above the durable chain, because some are lost. A running fetch may
-// bring them, so the request waits for the next gap or probe.
-func (c *Chain) askResend(leader core.NodeID) {
-	if c.durable.SyncedTerm == c.status.Term && c.nacked != c.status.Term && c.promised == nil && !c.installing() &&
-		!c.status.CheckingDir && c.fetching == 0 && c.now.SinceMin(c.resendAskedAt) >= c.opt.MinElection/8 {
-		c.resendAskedAt, c.lastProposalAt = c.now, c.now // no fetch competes with the answer
-		c.send(leader, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.endsAt(c.durable.Tip.Hash), Resend: true})
+// stepProbe handles a probe. The leader has sent the blocks up to m.Ref before it, so any that are missing are lost.
+func (c *Chain) stepProbe(m Message) {
+	switch {
+	case m.Ref.Height <= c.execTip().Height:
+		// All blocks have arrived. Their execution or their fsync is still running.
+	case c.atEndOfCode():
+		// This program could not execute the missing blocks.
+	case c.nacked == c.status.Term && !c.refusing():
+		// This node refused a block and then restarted. It needs the block to refuse it again, and asks with a Nack
+		// because it may send no more Acks in this term.
+		c.send(m.From, Message{Type: MsgNack, Resend: true})
+	default:
+		c.askResend(m.From)
 	}
 }
 
-// ProposalArriving reports that a long message of the leader has begun to arrive. A heartbeat may overtake it with the
-// commit of its block, which is no reason to fetch that block.
+// askResend asks the leader for the blocks above the durable chain, because some of them are lost. If it cannot ask
+// now, the next gap or probe calls it again.
+func (c *Chain) askResend(leader core.NodeID) {
+	// The request is an Ack, and the leader counts it as one. So the conditions that ack explains apply here too.
+	if c.durable.SyncedTerm != c.status.Term || c.nacked == c.status.Term {
+		return
+	}
+	if c.status.CheckingDir || c.promised != nil || c.installing() {
+		return
+	}
+	if c.fetching != 0 {
+		return // the running fetch may bring the blocks
+	}
+	if c.now.SinceMin(c.resendAskedAt) < c.opt.MinElection/8 {
+		return // every proposal behind a gap leads here, and one request is enough
+	}
+	c.resendAskedAt = c.now
+	// Proposals are now expected, so commitSyncJob must not fetch the same blocks over the same link.
+	c.lastProposalAt = c.now
+	c.send(leader, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.endsAt(c.durable.Tip.Hash), Resend: true})
+}
+
+// ProposalArriving reports that a long message of the leader has begun to arrive. A heartbeat may overtake that message
+// and announce the commit of its block. Without this call the node would take the block for lost, and fetch a second
+// copy.
 func (c *Chain) ProposalArriving(now core.Instant) { c.lastProposalAt = now }
 
-// Executed reports whether the executor reproduced the state root of a block. A block that failed is executed again if
-// the leader has changed since the request.
+// Executed reports whether the executor reproduced the state root of a block.
+//
+// A failure counts only if the leader has not changed since the execution was requested. Otherwise the block is
+// executed again: the cause may have passed, and a Nack would cost the new leader this node's acknowledgements for its
+// whole term (R13).
 func (c *Chain) Executed(now core.Instant, hash block.Hash, ok bool) {
 	c.now = now
 	sameLeader := c.executionRequested[hash]
@@ -117,21 +157,25 @@ func (c *Chain) Executed(now core.Instant, hash block.Hash, ok bool) {
 	c.ack()
 }
 
-// NotExecuted reports that the executor could not start with a block, because it refused the parent, or does not have
-// the code. The block itself may be valid.
+// NotExecuted reports that the executor could not start with a block, because it refused the parent or lacks the code.
+// The block itself may be valid, so this is no reason for a Nack.
 func (c *Chain) NotExecuted(now core.Instant, hash block.Hash) {
 	c.now = now
 	delete(c.executionRequested, hash)
 	for i, b := range c.executing {
 		if b.Hash() == hash {
-			c.executing = c.executing[:i:i] // the leader proposes it again
+			// The later proposals build on this block and are dropped too. The next gap or probe brings them back.
+			c.executing = c.executing[:i:i]
 			return
 		}
 	}
 }
 
-// advance appends the executed proposals. It checks all conditions of R8 again, because the term, the role or the chain
-// may have changed during the execution.
+// advance appends the proposals whose execution has finished, in order.
+//
+// Execution runs on another goroutine. Meanwhile this node may have voted in a higher term or adopted another chain,
+// and an append would then put the old leader's block on a chain that claims to be the new leader's. So advance checks
+// the conditions of stepProp again, in the same step as the append (R1, R8).
 func (c *Chain) advance() {
 	for len(c.executing) > 0 {
 		b := c.executing[0]
@@ -141,10 +185,16 @@ func (c *Chain) advance() {
 		}
 		ref := Ref{b.Header.Height, b.Hash()}
 		switch {
-		case c.synced != c.status.Term || c.status.Role == core.RoleLeader, b.Header.Parent != c.tip.Hash:
+		case c.synced != c.status.Term || c.status.Role == core.RoleLeader:
+			// The node no longer follows the leader that proposed the block.
+			c.executing = nil
+			return
+		case b.Header.Parent != c.tip.Hash:
+			// A SYNC has moved the tip.
 			c.executing = nil
 			return
 		case !reproduced && c.lacksCode(b):
+			// This program is too old for the block. The block may be valid, so it is not refused (U2).
 			c.executing = nil
 			return
 		case !reproduced:
@@ -153,7 +203,8 @@ func (c *Chain) advance() {
 			c.nack(ref)
 			return
 		case c.nacked == c.status.Term:
-			c.executing = nil // also if the refused block was another one
+			// The node has refused a block in this term, perhaps another one, and accepts no more proposals.
+			c.executing = nil
 			return
 		}
 		c.executing = c.executing[1:]
@@ -162,11 +213,15 @@ func (c *Chain) advance() {
 	}
 }
 
-// nack refuses the leader's block durably, for the rest of the term (PROTOCOL R13). After a restart the node knows only
-// that it refused a block. It finds out which when it executes the block again.
+// nack refuses a block of the leader. The node then acknowledges nothing more in this term (R13).
+//
+// The leader concludes from Nacks that a block can never be committed, so a refusal must outlast a restart. The Nack is
+// therefore sent only when its term is durable. The block is not stored with the term: a restarted node finds it again
+// when its execution fails once more.
 func (c *Chain) nack(ref Ref) {
 	if c.nacked == c.status.Term {
 		if !c.refusing() {
+			// The term is durable from before a restart, so the Nack can leave at once.
 			c.nackRef = ref
 			c.sendNack()
 		}
@@ -178,20 +233,27 @@ func (c *Chain) nack(ref Ref) {
 	c.event(Event{Kind: EventNacked, Ref: ref, Peer: c.status.Leader})
 }
 
-// refusing reports whether this node refused a block in this term and knows which.
+// refusing reports whether this node has refused a block in this term, and still has the reference of that block. After
+// a restart it has only the term.
 func (c *Chain) refusing() bool {
 	return c.nacked == c.status.Term && (c.nackRef != (Ref{}) || c.nackPending())
 }
 
-// sendNack sends the durable Nack to the leader. It is repeated with the heartbeats: a leader that never receives it
-// would step down with the block in its chain, and later leaders may not drop the block.
+// sendNack sends the durable Nack to the leader. The Nack is repeated while heartbeats arrive. A leader that never
+// received it would step down with the block still in its chain, and later leaders may not drop an inherited block.
 func (c *Chain) sendNack() {
 	c.nackDue = false
-	if c.status.Leader != "" && c.status.Leader != c.opt.ID && c.nacked == c.status.Term && c.nackRef != (Ref{}) &&
-		!c.nackPending() {
-		c.nackAt = c.now
-		c.send(c.status.Leader, Message{Type: MsgNack, Ref: c.nackRef})
+	if c.status.Leader == "" || c.status.Leader == c.opt.ID {
+		return
 	}
+	if c.nacked != c.status.Term || c.nackRef == (Ref{}) {
+		return // no refused block of this term is known
+	}
+	if c.nackPending() {
+		return // Durable sends it after the fsync
+	}
+	c.nackAt = c.now
+	c.send(c.status.Leader, Message{Type: MsgNack, Ref: c.nackRef})
 }
 
 // nackPending reports whether the Nack is not durable yet.
@@ -204,24 +266,38 @@ func (c *Chain) nackPending() bool {
 	return false
 }
 
-// ack acknowledges the durable chain to the leader: only in the term to which the chain is synced, and never after a
-// Nack.
+// ack acknowledges the durable chain to the leader, if that is allowed and there is something new to report. One Ack
+// covers all blocks up to its height.
+//
+// An Ack of height h in term T is a promise: every later vote of this node reports a position of at least (T, h). The
+// commit rule rests on that promise, see tryCommit (R8, I4).
 func (c *Chain) ack() {
 	if c.status.Role == core.RoleLeader {
-		return
+		return // ackedBy reads the leader's durable chain directly
 	}
 	to, term := c.status.Leader, c.status.Term
 	if c.durable.SyncedTerm != term {
+		// A vote would still report an older synced term, even if the node has the same blocks as the leader. This
+		// check also ends the acknowledgements of a term when the node enters a higher one. Its vote there has reported
+		// a position, and the old leader must not commit anything beyond that (I3).
 		return
 	}
-	if to == "" || to == c.opt.ID || c.nacked == c.status.Term {
+	if to == "" || to == c.opt.ID {
 		return
+	}
+	if c.nacked == c.status.Term {
+		return // the leader relies on a Nack being final for its term (R13)
 	}
 	if c.status.CheckingDir {
-		return // the next heartbeat repeats it
+		// The node has just started, and its data directory may still turn out to be a stale copy that must not count
+		// in a majority (R3). A heartbeat after the check triggers the acknowledgement.
+		return
 	}
-	if c.promised != nil || c.installing() {
-		return // the durable chain may be below what was acknowledged before, or is about to be replaced
+	if c.promised != nil {
+		return // the disk has lost blocks, and an Ack would report less than an earlier one did (R25)
+	}
+	if c.installing() {
+		return // a snapshot is about to replace the durable chain
 	}
 	if c.durable == c.acked && !c.ackDue {
 		return

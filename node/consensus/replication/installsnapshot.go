@@ -29,12 +29,10 @@ func (e *PrunedError) Error() string {
 }
 
 // InstallSnapshot replaces the own chain by a committed block whose state the driver has fetched. cterm is the term of
-// its certificate. The change is one atomic write, like SYNC, but without the blocks in between. Afterwards the own
-// chain begins at b, as if the older blocks were pruned, and the executor continues from the state of b.
+// the block's certificate. The change is one atomic write, like a SYNC, but without the blocks in between. Afterwards
+// the own chain begins at b, as if the older blocks were pruned, and the executor continues from the state of b (R11).
 //
-// As in R11, the block must be newer than the own position, so that no later vote reports less than was acknowledged
-// (I4). It must be above the commit (I12), and not below the promised position of a damaged chain (R25). Otherwise
-// InstallSnapshot returns ErrNotNewer or ErrLeaderOrCandidate and changes nothing.
+// It returns [ErrNotNewer] or [ErrLeaderOrCandidate] if the snapshot must not be installed.
 //
 // snapshot is passed on to the driver in Write.Snapshot. The chain does not read it.
 func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Term, snapshot any) error {
@@ -44,15 +42,20 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 		return fmt.Errorf("install snapshot of %v without a certificate: %w", ref, ErrNotNewer)
 	}
 	if c.status.Role == core.RoleLeader || c.status.Role == core.RoleCandidate || c.takeover != nil {
+		// A takeover works with the position that the own vote has reported, and a leader's chain grows only by its
+		// proposals. Neither may be replaced underneath (R6, R9).
 		return fmt.Errorf("install snapshot of %v: %w", ref, ErrLeaderOrCandidate)
 	}
 	cert := CommitRecord{Ref: ref, CTerm: cterm, From: ref.Height}
 	if ref.Height <= c.commit.Height || c.has(ref) {
+		// The node has the block, or has committed a later one, and a commit never goes back (I12). The certificate may
+		// still advance the commit.
 		c.addCertificate(cert, "")
 		c.scheduleSync()
 		return fmt.Errorf("install snapshot of %v, commit is %v: %w", ref, c.commit, ErrNotNewer)
 	}
 	if !c.newer(Position{cterm, ref}) {
+		// The install drops all own blocks. A later vote must not report less than this node has acknowledged (I4).
 		return fmt.Errorf("install snapshot of (%d, %v) over (%d, %v): %w", cterm, ref, c.synced, c.tip, ErrNotNewer)
 	}
 	c.observeTerm(cterm)
@@ -62,19 +65,22 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 	return nil
 }
 
-// newer reports whether a position is greater than the own one, durable or not, and not below the promised position.
+// newer reports whether r is greater than the own position, both in memory and on disk. If the disk has lost
+// acknowledged blocks, r must also reach the position that included them (R25).
 func (c *Chain) newer(r Position) bool {
 	return Position{c.synced, c.tip}.Less(r) && c.durable.Less(r) && (c.promised == nil || !r.Less(*c.promised))
 }
 
+// installSnapshot queues the write, and resets the chain in memory to the single block b.
 func (c *Chain) installSnapshot(b *block.Block, cert CommitRecord, snapshot any) {
-	ref, syncedTerm := cert.Ref, max(cert.CTerm, c.synced)
+	ref := cert.Ref
+	syncedTerm := max(cert.CTerm, c.synced)
 	c.seq++
 	c.out.Writes = append(c.out.Writes, Write{
 		Seq: c.seq, Install: b, Snapshot: snapshot, Synced: &syncedTerm,
 		Commit: &cert,
 	})
-	// Until the write is durable, the reader returns the old block at this height.
+	// Until the write is durable, the store may still have another block at this height, hence the fork below it.
 	c.writes = append(c.writes, pendingWrite{
 		seq: c.seq, position: Position{syncedTerm, ref}, fork: ref.Height - 1,
 		at: c.now,
@@ -90,21 +96,25 @@ func (c *Chain) installSnapshot(b *block.Block, cert CommitRecord, snapshot any)
 	c.lastCommit = c.now
 	c.highestTipSeen = max(c.highestTipSeen, ref.Height)
 
-	c.job, c.executing = nil, nil
+	// All work in progress and all results of the executor belong to the replaced chain.
+	c.job = nil
+	c.executing = nil
 	clear(c.executed)
 	clear(c.notReproducible)
 	clear(c.executionRequested)
-	c.certFailed, c.repairFailed = false, false
+	c.certFailed = false
+	c.repairFailed = false
 	c.forgetUpTo(ref.Height)
 	c.event(Event{Kind: EventSnapshotInstalled, Ref: ref, CTerm: cert.CTerm})
 	c.command(core.CmdCommitted, c.status.Term)
 }
 
-// installing reports whether a snapshot is not durable yet. Meanwhile this node does not know which code the block
-// after its durable chain needs: an acknowledgement could give a vote to an observer (PROTOCOL U9).
+// installing reports whether a snapshot is queued and not durable yet. The node sends no Ack meanwhile. It has dropped
+// the state of its old tip, so the Ack could wrongly claim that it has the code of the next block, and the leader could
+// promote a learner that cannot execute anything (U9).
 func (c *Chain) installing() bool { return c.durable.Tip.Height < c.snapshotHeight }
 
-// forgetUpTo drops the blocks and certificates of committed heights.
+// forgetUpTo drops the cached blocks and the certificates up to a committed height. No SYNC can need them any more.
 func (c *Chain) forgetUpTo(h block.Height) {
 	c.certs = slices.DeleteFunc(c.certs, func(k certificate) bool { return k.Ref.Height <= h })
 	for hash, b := range c.bodies {
@@ -115,11 +125,12 @@ func (c *Chain) forgetUpTo(h block.Height) {
 }
 
 // PauseFetch reports whether the driver is fetching a snapshot. Meanwhile the node fetches no blocks to follow the
-// leader, as long as the leader commits without it. It still fetches blocks for a takeover, for a repair, and when no
-// new commit is announced, because then the majority may need its acknowledgement.
+// leader, because the snapshot will replace them. It still fetches blocks for a takeover and for a repair. It also
+// fetches them when the leader stops committing, because the majority may then need this node's acknowledgement (R11).
 func (c *Chain) PauseFetch(now core.Instant, on bool) {
 	c.now = now
-	if c.snapshotPending = on; !on {
+	c.snapshotPending = on
+	if !on {
 		c.scheduleSync()
 	}
 }

@@ -9,8 +9,15 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Propose appends a block that was executed on the current tip. It returns an error if the term, the role or the tip
-// has changed meanwhile (PROTOCOL R1, R8, R9).
+// This file has the leader after its takeover: it proposes blocks, counts acknowledgements and commits. tryCommit has
+// the commit rule, and the argument why it is safe.
+
+// Propose appends a block that this leader has built on its tip, and sends it to the followers at once, in parallel
+// with the own fsync.
+//
+// The block was built on another goroutine, so the term, the role or the tip may have changed meanwhile. Propose
+// therefore checks them in the same step as the append, and returns [ErrNotLeading], [ErrStaleParent] or
+// [ErrWindowFull] (R1). It only ever extends the tip, so a term has at most one block at each height (R9).
 func (c *Chain) Propose(now core.Instant, b *block.Block) error {
 	c.now = now
 	switch {
@@ -22,30 +29,34 @@ func (c *Chain) Propose(now core.Instant, b *block.Block) error {
 		return ErrWindowFull
 	}
 	if c.tip == c.commit {
+		// The chain was idle. The watchdog in tickLeader must not count that time against the new block.
 		c.lastCommit = now
 	}
 	c.executed[b.Hash()] = true
 	c.write(Write{Append: []*block.Block{b}})
 	c.event(Event{Kind: EventAppended, Ref: c.tip})
 	if c.CanPropose() {
+		// The next block may be built before this one is committed.
 		c.event(Event{Kind: EventTip, Ref: c.tip})
 	}
 	c.sendBlocksToAll()
 	return nil
 }
 
-// TakeoverAcked reports whether this node leads and a majority has acknowledged its takeover block. After that no block
-// outside its chain can become final.
+// TakeoverAcked reports whether this node leads and a majority has acknowledged its takeover block. From then on every
+// later leader adopts a chain that is synced to this term or a later one. So an earlier leader's block that is not in
+// this chain can never be committed.
 func (c *Chain) TakeoverAcked() bool { return c.leading && c.takeoverAcked }
 
-// CanPropose reports whether another block may be proposed.
+// CanPropose reports whether another block may be proposed. A leader proposes nothing during a leadership transfer, so
+// that the target can reach its tip, and nothing while Options.MaxInflight blocks are uncommitted.
 func (c *Chain) CanPropose() bool {
 	return c.leading && !c.transferring &&
 		c.tip.Height-min(c.commit.Height, c.tip.Height) < block.Height(c.opt.MaxInflight)
 }
 
-// sendBlocksToAll sends each follower the blocks that it lacks, from memory. A follower that lacks older blocks fetches
-// them.
+// sendBlocksToAll calls sendBlocks for each follower that has acknowledged something in this term. The others are still
+// adopting the takeover block, and could not append a proposal.
 func (c *Chain) sendBlocksToAll() {
 	for _, m := range c.status.Cfg.Members {
 		if p := c.peers[m.ID]; p != nil && m.ID != c.opt.ID {
@@ -54,10 +65,11 @@ func (c *Chain) sendBlocksToAll() {
 	}
 }
 
-// sendBlocks returns the size of the blocks that it has sent.
+// sendBlocks sends a follower its next blocks, within a window of unacknowledged ones, and returns their size. It sends
+// only blocks that are in memory, because the core must not wait for the disk. The follower fetches older ones itself.
 func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) (size int) {
 	if !p.synced || p.noCode {
-		return 0
+		return 0 // the follower could not append the blocks
 	}
 	for p.next <= c.tip.Height && p.next <= p.match.Height+sendWindow && size < sendWindowLen {
 		b, ok := c.BlockAt(p.next)
@@ -65,12 +77,13 @@ func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) (size int) {
 			break
 		}
 		if p.next == p.match.Height+1 {
-			p.at = c.now
+			p.at = c.now // the first unacknowledged block starts the timer for a probe
 		}
 		size += b.Size()
 		m := Message{Type: MsgProp, Ref: Ref{b.Header.Height, b.Hash()}, Block: b, Commit: c.termCommit}
 		if p.next <= c.commit.Height {
-			m.Unsigned = 1 // the follower may have missed the commit
+			// The follower may have missed the Committed message with the signature, so the block carries it.
+			m.Unsigned = 1
 		}
 		c.send(id, m)
 		p.next++
@@ -78,11 +91,12 @@ func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) (size int) {
 	return size
 }
 
-// PeerUp reports a new connection to a peer. Messages on the old one may be lost.
+// PeerUp reports a new connection to a peer. Messages on the old one may be lost, so a leader probes the follower, and
+// a follower repeats its acknowledgement to the leader.
 func (c *Chain) PeerUp(now core.Instant, id core.NodeID) {
 	c.now = now
 	if p := c.peers[id]; p != nil {
-		p.resentFor = 0
+		p.resentFor = 0 // blocks that were resent on the old connection will not arrive
 		c.probe(id, p)
 	} else if id == c.status.Leader {
 		c.ackDue = true
@@ -90,8 +104,11 @@ func (c *Chain) PeerUp(now core.Instant, id core.NodeID) {
 	}
 }
 
-// probe tells a follower which blocks were sent to it, if some are not acknowledged. Only the follower can tell lost
-// blocks from slow ones: the probe arrives after them (PROTOCOL R8).
+// probe sends a follower the height of the newest block that was sent to it, if some blocks are not acknowledged.
+//
+// The leader cannot distinguish lost blocks from slow ones, and on a narrow link a second copy would only delay the
+// first. The follower can: the probe travels behind the blocks, so a block that is missing when the probe arrives is
+// lost. The follower then asks for it (R8).
 func (c *Chain) probe(id core.NodeID, p *followerProgress) {
 	if p.synced && p.next > p.match.Height+1 {
 		p.at = c.now
@@ -100,16 +117,23 @@ func (c *Chain) probe(id core.NodeID, p *followerProgress) {
 	}
 }
 
+// stepAck records that a follower's chain is durable up to m.Ref, and commits if that completes a majority. The message
+// is of this leader's term, because Deliver drops those of other terms.
 func (c *Chain) stepAck(m Message) {
 	if !c.leading {
 		return
 	}
+	// A follower acknowledges only after it has adopted this chain up to the takeover block. A lower or a foreign block
+	// shows a fault of that node, and must not count towards a commit (I6, I7).
 	if m.Ref.Height < c.takeoverBlock.Height {
 		c.alarm("I7: %s acknowledged %v, below the takeover %v", m.From, m.Ref, *c.takeoverBlock)
 		return
 	}
-	// A height below the own chain's first block is committed, so the hash is the same (I8).
-	if hash, ok := c.hashAt(m.Ref.Height); ok && hash != m.Ref.Hash || !ok && m.Ref.Height > c.commit.Height {
+	// A committed height whose hash is not stored here is accepted: all nodes have the same block there (I8).
+	hash, known := c.hashAt(m.Ref.Height)
+	otherBlock := known && hash != m.Ref.Hash
+	aboveTip := !known && m.Ref.Height > c.commit.Height
+	if otherBlock || aboveTip {
 		c.alarm("I6: %s acknowledged %v, which this leader's chain does not hold", m.From, m.Ref)
 		return
 	}
@@ -119,15 +143,18 @@ func (c *Chain) stepAck(m Message) {
 		c.peers[m.From] = p
 	}
 	if p.inc != m.Inc {
+		// An acknowledgement describes one data directory. Those of two directories of a node must not be mixed.
 		return
 	}
+	// Acknowledgements may be reordered, and an older one must not undo a newer one.
 	if m.Ref.Height >= p.match.Height {
 		p.noCode = m.NoCode
 	}
 	if !p.synced || m.Ref.Height > p.match.Height {
 		p.match = m.Ref
 		p.synced = true
-		p.at, p.resentFor = c.now, 0
+		p.at = c.now
+		p.resentFor = 0
 	}
 	p.next = max(p.next, p.match.Height+1)
 	c.tryCommit()
@@ -137,26 +164,59 @@ func (c *Chain) stepAck(m Message) {
 	c.sendBlocks(m.From, p)
 }
 
-// resend sends the blocks that a follower has not acknowledged again, unless the last copy may still be on its way.
+// resend sends a follower its unacknowledged blocks again, at its request. It ignores the request while the previous
+// copy may still be on its way, because further copies would fill a narrow link.
 func (c *Chain) resend(id core.NodeID, p *followerProgress) {
-	if p != nil && c.now.SinceMin(p.resentAt) >= p.resentFor {
-		p.next = p.match.Height + 1
-		p.resentAt, p.resentFor = c.now, TransferTime(c.sendBlocks(id, p))
+	if p == nil || c.now.SinceMin(p.resentAt) < p.resentFor {
+		return
 	}
+	p.next = p.match.Height + 1
+	size := c.sendBlocks(id, p)
+	p.resentAt = c.now
+	p.resentFor = TransferTime(size)
 }
 
-// tryCommit implements R10: it commits a height at or above the takeover block that a majority of the current
-// configuration has acknowledged in this term. The leader acknowledges its own blocks by its fsync.
+// tryCommit applies the commit rule: a height is committed when it is at or above the takeover block, and a majority of
+// the voters has acknowledged it in this term (R10).
+//
+// The rule is safe because no later leader can miss such a block. Suppose that height h is committed in term T.
+//
+//  1. A follower acknowledges in T only when its durable chain is synced to T (see ack). So a majority has a durable
+//     [Position] of at least (T, h).
+//  2. The winner of a later term has the votes of a majority, so one of its voters is among those nodes. That voter
+//     acknowledged before it voted, because a vote ends its part in T. Its vote reports at least (T, h).
+//  3. The winner adopts the greatest position of its votes (see chooseBestChain). If that position is of term T, it is
+//     a prefix of this leader's chain that reaches h. If it is of a later term, it contains the takeover block of that
+//     term, which by the same argument comes at or after the block at h.
+//
+// MayReconfigure keeps step 2 true when the voters change.
+//
+// It is not enough that a majority merely stores a block. Those nodes may still be synced to an old term, and a
+// different chain of a newer term would then win the next takeover. This is figure 8 of the Raft paper. Raft's answer
+// is to count replicas only for an entry of the current term, so a new leader appends an empty entry. Here the synced
+// term does the work of that entry, and a new leader commits the blocks that it has inherited without adding one.
 func (c *Chain) tryCommit() {
 	h, ok := c.majorityAcked()
-	c.takeoverAcked = c.takeoverAcked || ok
-	if !ok || h < c.takeoverBlock.Height || h <= c.termCommit.Height && c.termCommit != (Ref{}) || h == 0 {
+	if !ok {
+		return
+	}
+	c.takeoverAcked = true
+	if h < c.takeoverBlock.Height {
+		// Other nodes adopt the certificate (term, h) as their position. Below the takeover block, that position would
+		// outrank all older ones and still lack blocks that older terms may have committed. No lower acknowledgement is
+		// ever recorded, so this is a second guard.
+		return
+	}
+	if h <= c.termCommit.Height {
+		// This leader has announced h already, or h is the genesis block, which needs no commit.
 		return
 	}
 	hash, ok := c.hashAt(h)
 	invariant(ok, "R10: acknowledged height %d is not in the own chain", h)
 	unsigned := h - c.termCommit.Height
 	c.termCommit = Ref{h, hash}
+	// An earlier leader may have committed h already. It is announced in any case, because some followers may have
+	// missed that commit.
 	if h > c.commit.Height {
 		c.setCommit(CommitRecord{Ref: c.termCommit, CTerm: c.status.Term, From: c.takeoverBlock.Height})
 	}
@@ -166,27 +226,22 @@ func (c *Chain) tryCommit() {
 		}
 	}
 	if c.CanPropose() {
+		// The commit may have made room for another uncommitted block.
 		c.event(Event{Kind: EventTip, Ref: c.tip})
 	}
 }
 
-// majorityAcked returns the greatest height that a majority of the current configuration has acknowledged in this term.
-// It returns false if no majority has acknowledged anything. A new configuration counts once it is durable here; before
-// that no other node has it.
+// majorityAcked returns the greatest height that a majority of the voters has acknowledged in this term. It returns
+// false if no majority has acknowledged anything yet.
+//
+// It counts the voters of the newest configuration that is durable here. No other node has a newer one yet, so a crash
+// would erase it, and the next election would use the majorities of the durable one (R10).
 func (c *Chain) majorityAcked() (block.Height, bool) {
 	voters := c.status.DurableCfg.Voters()
 	heights := make([]block.Height, 0, len(voters))
 	acked := 0
 	for _, id := range voters {
-		h, some := block.Height(0), false
-		switch p := c.peers[id]; {
-		case id == c.opt.ID:
-			if c.durable.SyncedTerm == c.status.Term {
-				h, some = c.durable.Tip.Height, true
-			}
-		case p != nil && p.synced:
-			h, some = p.match.Height, true
-		}
+		h, some := c.ackedBy(id)
 		if some {
 			acked++
 		}
@@ -196,35 +251,45 @@ func (c *Chain) majorityAcked() (block.Height, bool) {
 	if acked < maj {
 		return 0, false
 	}
+	// In descending order, the first maj voters all have at least the height of the last of them.
 	slices.SortFunc(heights, func(a, b block.Height) int { return cmp.Compare(b, a) })
 	return heights[maj-1], true
 }
 
-// MaySign reports whether this node may sign a block of its own chain: it has won the election of the present term, and
-// the block is committed (PROTOCOL R12). The takeover need not be complete.
+// ackedBy returns the height that a voter has acknowledged in this term. It returns false if there is none.
+func (c *Chain) ackedBy(id core.NodeID) (block.Height, bool) {
+	if id == c.opt.ID {
+		// The leader counts like any other voter: only with blocks that would survive its crash.
+		if c.durable.SyncedTerm != c.status.Term {
+			return 0, false
+		}
+		return c.durable.Tip.Height, true
+	}
+	if p := c.peers[id]; p != nil && p.synced {
+		return p.match.Height, true
+	}
+	return 0, false
+}
+
+// MaySign reports whether this node may sign a block: it has won the election of the present term, and the block is a
+// committed one of its own chain (R12).
+//
+// A signature cannot be taken back, so the block must be one that no later leader can replace. A deposed leader that
+// has not noticed its successor does no harm, because it can only sign the same blocks.
+//
+// The takeover need not be complete. Execution stops when too many committed blocks wait for their signatures, so a
+// winner that did not sign might never finish its takeover.
 func (c *Chain) MaySign(r Ref) bool {
 	return c.status.Role == core.RoleLeader && r.Height <= c.commit.Height && !c.Lacks(r)
 }
 
-// Lacks reports whether the own chain ends below a block or has another one there. A committed height whose hash cannot
-// be read does not count.
-func (c *Chain) Lacks(r Ref) bool {
-	hash, ok := c.hashAt(r.Height)
-	return r.Height > c.tip.Height || ok && hash != r.Hash
-}
-
-// BlockAt returns the block at h if it is in memory. Otherwise the store has it.
-func (c *Chain) BlockAt(h block.Height) (*block.Block, bool) {
-	if h <= c.base || h > c.tip.Height || c.recent[h-c.base-1].blk == nil {
-		return nil, false
-	}
-	return c.recent[h-c.base-1].blk, true
-}
-
-// stepNack implements R13: if so many voters refuse a block that it can never be committed, the leader drops it and
-// steps down.
+// stepNack handles a follower's report that it cannot reproduce the state root of a block. That follower acknowledges
+// nothing more in this term. If the remaining voters are no majority, the block can never be committed, and this leader
+// is probably the damaged node. It then steps down. If possible it first drops the block, because otherwise a later
+// takeover would adopt the block and fail on it again (R13).
 func (c *Chain) stepNack(m Message) {
 	if m.Resend {
+		// The follower has restarted and needs the refused block again, see stepProbe.
 		c.resend(m.From, c.peers[m.From])
 	}
 	if !c.leading || !c.has(m.Ref) {
@@ -241,6 +306,8 @@ func (c *Chain) stepNack(m Message) {
 			hs = append(hs, r.Height)
 		}
 	}
+	// A majority can do without spare voters. With one refusal more than that, h is the lowest height that can no
+	// longer get a majority.
 	spare := len(voters) - c.status.Cfg.Majority()
 	if len(hs) <= spare {
 		return
@@ -248,28 +315,34 @@ func (c *Chain) stepNack(m Message) {
 	slices.Sort(hs)
 	h := hs[spare]
 	for _, id := range voters {
-		if p := c.peers[id]; id != c.opt.ID && p != nil && p.synced && p.match.Height >= h {
+		if acked, ok := c.ackedBy(id); id != c.opt.ID && ok && acked >= h {
+			// A second node has the same result as the leader, so this is not the damage of one machine. The
+			// application is probably not deterministic, and only an operator can decide which result is right.
 			c.alarm("determinism fault: %s reproduced block %d, others cannot", id, h)
 			c.stepDown(reasonNacked)
 			return
 		}
 	}
 	if h <= max(c.takeoverBlock.Height, c.commit.Height) {
+		// The block is committed, or it came with the takeover and an earlier leader may have committed it.
 		c.alarm("block %d is inherited and cannot be dropped although a majority cannot reproduce it", h)
 		c.stepDown(reasonNacked)
 		return
 	}
+	// No commit rests on this node's copy of the block: this leader has proposed it, and has not committed it.
 	to := h - 1
 	c.write(Write{Cut: &to})
-	c.leading = false // R9
+	// Two different blocks must never have the same term and height, so a leader that has cut its chain proposes and
+	// commits no more in this term (R9). The step-down alone would take effect only at the end of the step.
+	c.leading = false
 	c.stepDown(reasonNacked)
 }
 
 const reasonNacked = "too many cannot reproduce this leader's block"
 
-// stepDown ends this node's leadership. The number of election timeouts in which it does not campaign doubles after
-// each failure. Otherwise a node that can never complete a takeover would win each election against nodes that campaign
-// later.
+// stepDown asks the election core to end this node's leadership, and not to campaign for some election timeouts. Their
+// number doubles after each failure. Otherwise a node that can never complete a takeover or a commit would win every
+// election against healthy nodes that campaign later (R6).
 func (c *Chain) stepDown(why string) {
 	n := 2
 	for range c.status.Backoff {
@@ -281,7 +354,8 @@ func (c *Chain) stepDown(why string) {
 	c.cmds = append(c.cmds, core.Command{Kind: core.CmdStepDown, Term: c.status.Term, StayOut: n, Reason: why})
 }
 
-// backedOff returns d, doubled for each failure since the last commit, at most maxBackoff.
+// backedOff returns the time limit d, doubled for each failure since the last commit, and at most maxBackoff. With
+// fixed limits, a cluster whose disks or links are slower than the limits would replace its leaders for ever (R6).
 func (c *Chain) backedOff(d time.Duration) time.Duration {
 	for range min(c.status.Backoff, 10) {
 		d = min(2*d, maxBackoff)
@@ -292,9 +366,14 @@ func (c *Chain) backedOff(d time.Duration) time.Duration {
 // NoCommitInTime is the reason with which a leader steps down when a majority does not acknowledge its blocks.
 const NoCommitInTime = "no commit in time"
 
+// tickLeader runs the leader's watchdog, and probes the followers whose acknowledgements are overdue.
+//
+// Heartbeats use another connection than blocks, and do not wait for the disk. So a leader can keep its followers from
+// campaigning although it cannot commit anything. The watchdog makes such a leader step down (R19).
 func (c *Chain) tickLeader() {
 	limit := c.backedOff(4 * c.opt.MinElection)
 	stuck := ""
+	// A large block gets the time that it needs on a slow link.
 	var transfer time.Duration
 	if b, ok := c.BlockAt(c.commit.Height + 1); ok {
 		transfer = TransferTime(b.Size())

@@ -8,12 +8,15 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// A node that receives no heartbeats repeatedly asks all other members for certificates. Each of them answers with its
-// newest certificate, and sends later ones at once until the node has not asked for a while (PROTOCOL R11). The node
-// fetches the blocks from the sender of the certificate, and serves others in the same way. While all members receive
-// the leader's heartbeats, none of these messages is sent.
+// This file lets committed blocks travel from follower to follower, so that a node keeps up when only its link to the
+// leader is broken (R11).
+//
+// A node that receives no heartbeats repeatedly asks all other members for certificates. Each member answers with its
+// newest one, and sends later ones at once until the node stops asking. The node fetches the blocks from the sender of
+// the certificate, and serves others in the same way. While all members receive the leader's heartbeats, none of these
+// messages is sent.
 
-// certificate is a received certificate whose block the own chain does not hold yet.
+// certificate is a received commit certificate that has not been applied to the own chain yet.
 type certificate struct {
 	CommitRecord
 	from core.NodeID // its sender, who can serve the block
@@ -25,12 +28,16 @@ type subscriber struct {
 	height  block.Height // of the newest certificate that it sent or was sent
 }
 
-// askMembers asks the members for certificates, once every half election timeout, when no heartbeat has come for longer
-// than most elections take.
+// askMembers asks all members for certificates, twice in each election timeout, while no heartbeats arrive.
 func (c *Chain) askMembers() {
 	half := c.opt.MinElection / 2
-	if c.status.Role == core.RoleLeader || c.now.SinceMin(c.lastHeartbeatAt) < 3*half ||
-		c.now.SinceMin(c.certificatesAskedAt) < half {
+	if c.status.Role == core.RoleLeader {
+		return
+	}
+	if c.now.SinceMin(c.lastHeartbeatAt) < 3*half {
+		return // an ordinary failover is over within this time, and needs no relay
+	}
+	if c.now.SinceMin(c.certificatesAskedAt) < half {
 		return
 	}
 	c.certificatesAskedAt = c.now
@@ -57,11 +64,17 @@ func (c *Chain) noteSubscriber(m Message) {
 	c.sendToSubscribers()
 }
 
-// sendToSubscribers sends the newest certificate to the subscribers that lack it, once this node can serve the block. A
-// leader sends its certificates to all members anyway.
+// sendToSubscribers sends the newest certificate to the subscribers that lack it, and drops those that have stopped
+// asking.
 func (c *Chain) sendToSubscribers() {
-	if len(c.subscribers) == 0 || c.commitTerm == 0 || c.leading || c.durableCommon() < c.commit.Height {
+	if len(c.subscribers) == 0 || c.commitTerm == 0 {
 		return
+	}
+	if c.leading {
+		return // a leader sends its certificates to all members anyway
+	}
+	if c.durableCommon() < c.commit.Height {
+		return // the subscriber would fetch the block at once, and the store does not have it yet
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.subscribers)) {
 		s := c.subscribers[id]

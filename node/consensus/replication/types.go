@@ -17,14 +17,21 @@ type Ref struct {
 // String returns "height/first four bytes of the hash".
 func (r Ref) String() string { return fmt.Sprintf("%d/%x", r.Height, r.Hash[:4]) }
 
-// Position is the position that a vote reports: the voter's durable chain, up to Tip, is a prefix of the chain of the
-// leader of SyncedTerm and reaches at least that term's takeover block. Positions compare by (SyncedTerm, Tip.Height).
+// Position describes a node's chain, and decides which chain a new leader adopts. It takes the place of Raft's pair of
+// last log term and last log index.
 type Position struct {
+	// SyncedTerm is the newest term whose leader's chain this node has adopted. The node's chain is a prefix of that
+	// leader's chain, and reaches at least its takeover block.
+	//
+	// This is not the term in which Tip was built. A node that adopts a new leader's chain gets that leader's term,
+	// even if all the blocks are older.
 	SyncedTerm core.Term
 	Tip        Ref
 }
 
-// Less reports whether p is smaller than o.
+// Less reports whether p is smaller than o. The synced term decides first: a chain of a later term has every block that
+// was committed in earlier terms, while a longer chain of an earlier term may end in blocks that were abandoned. Within
+// one term, the shorter chain is a prefix of the longer one.
 func (p Position) Less(o Position) bool {
 	if p.SyncedTerm != o.SyncedTerm {
 		return p.SyncedTerm < o.SyncedTerm
@@ -38,8 +45,8 @@ type MessageType uint8
 // The messages of the chain layer. Fetch and ReadIndex are requests with an answer, which the driver handles.
 const (
 	MsgProp      MessageType = iota + 1 // leader -> all: Block, Commit
-	MsgAck                              // follower -> leader: everything up to Ref is durable here; Resend
-	MsgNack                             // follower -> leader: the block Ref cannot be reproduced here; or only Resend
+	MsgAck                              // follower -> leader: everything up to Ref is durable here
+	MsgNack                             // follower -> leader: the block Ref cannot be reproduced here
 	MsgCommitted                        // any -> any: the leader of CTerm committed Ref
 	MsgProbe                            // leader -> follower: the blocks up to Ref were sent before this message
 	msgEnd
@@ -68,16 +75,17 @@ type Message struct {
 	Type MessageType
 	core.Header
 	Ref    Ref
-	CTerm  core.Term    // Committed
-	Resend bool         // Ack, Nack, Committed: the sender asks for what it lacks
+	CTerm  core.Term    // Committed: the term whose leader counted the commit
+	Resend bool         // Ack, Nack, Committed: the sender asks for the blocks or certificates that it lacks
 	NoCode bool         // Ack: the sender's program has no code for the block after Ref
 	Block  *block.Block // Prop
 	Commit Ref          // Prop: newest commit counted in this term, zero for none
-	// Signatures are those of the heights up to Ref, the last one that of Ref; a zero signature is missing. The core
-	// neither sets nor reads them. It sets Unsigned, which is not sent: the number of these heights whose signatures
-	// the receiver probably lacks, and the driver adds (PROTOCOL R12).
+	// Signatures are those of the heights up to Ref, the last one that of Ref. A zero signature is missing. The driver
+	// sets and reads them; the core never handles a signature (R12).
 	Signatures []block.Signature
-	Unsigned   block.Height
+	// Unsigned is not sent. With it the core asks the driver to attach the signatures of so many heights up to Ref,
+	// because the receiver probably lacks them.
+	Unsigned block.Height
 }
 
 // MaxSignatures is the most signatures in one message.
@@ -86,8 +94,12 @@ const MaxSignatures = 256
 // FromLeader reports whether the sender claims to lead the message's term.
 func (m Message) FromLeader() bool { return m.Type == MsgProp || m.Type == MsgProbe }
 
-// CommitRecord is a commit with its certificate: the leader of CTerm committed Ref. The certificate is stored for every
-// height in [From, Ref.Height], all at or above the term's takeover block. From > Ref.Height means for none.
+// CommitRecord is a commit certificate: the statement that the leader of CTerm has counted a majority for Ref. It
+// carries no cryptographic proof, because members trust each other.
+//
+// A node that applies the certificate takes CTerm as its synced term. So CTerm must be the term that counted the
+// commit, not the term of the block or of the message, and the certificate is valid only at or above that term's
+// takeover block (R11). It is stored for the heights from From to Ref.Height, and for none if From is greater.
 type CommitRecord struct {
 	Ref   Ref
 	CTerm core.Term
@@ -96,16 +108,16 @@ type CommitRecord struct {
 
 // Write is one atomic change of the durable chain. Nil fields are absent.
 type Write struct {
-	Seq    uint64 // pass it to Chain.Durable when the write is durable
-	Cut    *block.Height
+	Seq    uint64        // pass it to Chain.Durable when the write is durable
+	Cut    *block.Height // drop the blocks above this height, before Append
 	Append []*block.Block
 	// Install replaces the chain above genesis by this block, whose state is stored. Synced and Commit are set too, and
 	// nothing else.
 	Install *block.Block
 	// Snapshot is the last argument of InstallSnapshot, nil without Install.
 	Snapshot any
-	Synced   *core.Term
-	Nacked   *core.Term
+	Synced   *core.Term // the new synced term
+	Nacked   *core.Term // the term in which this node has refused a block
 	Commit   *CommitRecord
 	// NoSync allows the write to wait for the next one that needs an fsync.
 	NoSync bool
@@ -123,12 +135,13 @@ type Fetch struct {
 	Peer core.NodeID
 	From block.Height
 	To   Ref
-	// Within limits the time until the answer begins to arrive. It doubles after each failed election.
+	// Within limits the time until the answer begins to arrive. It doubles after each failed election, so that a
+	// takeover also succeeds over a slow link.
 	Within time.Duration
 }
 
-// Certified is a block in the answer to a Fetch. CTerm is the certificate of its height, 0 for none. Signature is
-// zero if the sender has none; it is for the driver, who verifies it.
+// Certified is a block in the answer to a Fetch. CTerm is the term of its certificate, 0 for none. Signature is zero if
+// the sender has none. The core ignores it, and the driver verifies it.
 type Certified struct {
 	Block     *block.Block
 	CTerm     core.Term
@@ -184,7 +197,8 @@ type Event struct {
 }
 
 // Ready holds the actions that the driver must take: pass Writes in order to the store, send Messages, start Execs and
-// Fetches. No message depends on a write that is not durable.
+// Fetches. The messages need not wait for the writes, because the core holds back every message that promises
+// durability until [Chain.Durable].
 type Ready struct {
 	Writes   []Write
 	Messages []Message
@@ -198,13 +212,15 @@ type Ready struct {
 type View struct {
 	Term core.Term
 	Role core.Role
-	// Leader is the id of the leader, "" while none is known. A node that was elected names itself before it leads.
+	// Leader is the id of the leader, "" while none is known. The winner of an election is named here during its
+	// takeover already.
 	Leader string
 	// Leading means that this node leads: its takeover is done.
 	Leading bool
 	// TakeoverAcked means that a majority has acknowledged this node's takeover.
 	TakeoverAcked bool
-	// MayActivate means that this leader may build the first block of another code version (PROTOCOL U9).
+	// MayActivate means that this leader may build the first block of another code version, because enough voters have
+	// that code (U9).
 	MayActivate bool
 	// Tip is the newest block of this node's chain, final or not.
 	Tip Ref
