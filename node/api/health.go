@@ -10,7 +10,7 @@ import (
 // Reason is the kind of a [Problem], and the label of the metric baton_health. Newer nodes may report further ones.
 type Reason string
 
-// Reasons of problems. node/docs/MONITORING.md explains them.
+// Reasons of problems. node/docs/TROUBLESHOOTING.md explains them.
 const (
 	ReasonFrozen         Reason = "frozen"
 	ReasonRemoved        Reason = "removed"

@@ -1,5 +1,5 @@
 # Alert rules for Prometheus. They fit clusters of any size. Each cluster needs a scrape job of its own, whose name
-# begins with "baton". MONITORING.md explains the reasons of baton_health.
+# begins with "baton". TROUBLESHOOTING.md explains the reasons of baton_health.
 groups:
   - name: baton
     rules:

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -64,16 +66,34 @@ func promtool(t *testing.T, input string, args ...string) {
 	}
 }
 
-// Every reason has an alert and an explanation, and every alert has a test.
+// Every reason has an alert, and every alert has a test.
 func TestRules(t *testing.T) {
-	rules, guide := read(t, "alerts.yml"), read(t, "../../node/docs/MONITORING.md")
+	rules := read(t, "alerts.yml")
 	for _, reason := range health.Reasons() {
-		if !regexp.MustCompile(`["|]`+string(reason)+`["|]`).MatchString(rules) ||
-			!strings.Contains(guide, "`"+string(reason)+"`") {
-			t.Errorf("%s has no alert, or is not in the guide", reason)
+		if !regexp.MustCompile(`["|]` + string(reason) + `["|]`).MatchString(rules) {
+			t.Errorf("%s has no alert", reason)
 		}
 	}
 	checkAlerts(t, "alerts")
+}
+
+// The table of reasons in the guide has one row for each reason, and no other row.
+func TestGuideHasEachReason(t *testing.T) {
+	_, table, _ := strings.Cut(read(t, "../../node/docs/TROUBLESHOOTING.md"), "| what to do |\n|---|---|---|\n")
+	table, _, _ = strings.Cut(table, "\n\n")
+	missing := health.Reasons()
+	for row := range strings.Lines(table) {
+		cell, _, _ := strings.Cut(row, " | ")
+		reason := api.Reason(strings.Trim(cell, "| *`"))
+		if i := slices.Index(missing, reason); i >= 0 {
+			missing = slices.Delete(missing, i, i+1)
+		} else {
+			t.Errorf("the row %q is repeated, or is no reason", reason)
+		}
+	}
+	if len(missing) > 0 {
+		t.Errorf("the reasons %q have no row", missing)
+	}
 }
 
 // Every alert of bridges has a test, and uses only metrics that the roles have.
