@@ -15,13 +15,18 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Loop has the replication core, and is the only user of it. It carries out what the core wants, after each step of
-// raftify's owner loop, and returns the results to the core. So the conditions for a block and this node's own role are
-// checked in one step (PROTOCOL R1).
+// Loop is the driver of the replication core, and its only user. It has no goroutine of its own. It runs in raftify's
+// owner loop, the one goroutine that also steps the election core. After each step it carries out the actions of the
+// replication core, and it posts their results back as later steps.
+//
+// One goroutine for both cores means that the term and the role cannot change between a check and the action that
+// depends on it. With two, a node could vote in a new term while it acknowledges a block to the old leader, and the new
+// leader would miss a committed block (R1).
 //
 // The zero Loop can be given to the parts that call it later. [Loop.Open] and [Loop.NewElection] complete it.
 //
-// afterStep and the methods below it run in the owner loop. They never wait, neither for I/O nor for another goroutine.
+// afterStep and the methods that it calls run in the owner loop. They never wait, neither for I/O nor for another
+// goroutine, because that would also stall the election.
 type Loop struct {
 	cfg      Config
 	trace    *trace.Writer // nil records nothing
@@ -29,15 +34,17 @@ type Loop struct {
 
 	snapshotPending atomic.Bool // see SetSnapshotPending
 
-	// Of the owner loop alone.
+	// Only the owner loop uses these fields.
 	chain       *replication.Chain
 	view        *replication.View // the last one that was published
-	fetchPaused bool              // the core fetches no blocks, since a state is on its way
+	fetchPaused bool              // the core fetches no blocks, because a snapshot is on its way
 }
 
-// afterStep carries out what the replication core wants. raftify calls it after each input, when the hard state that
-// the input caused is queued for writing already: there is one order for both layers (PROTOCOL R1).
+// afterStep carries out the actions of the replication core. raftify calls it after each input, and has by then queued
+// the hard state that the input caused. So the writes of both cores reach the disk in the order of their steps: a vote
+// is never durable before an earlier block, and a block never before its term (R1).
 func (l *Loop) afterStep(now core.Instant, c *core.Core) {
+	// The election core does not interpret the register, so it gets the operator's pause from here.
 	c.SetPaused(PausedUntil(c.Status().Cfg) > now.Real/int64(time.Millisecond))
 	l.pauseFetching(now, c)
 	if l.view.Role != core.RoleLeader && l.cfg.Peers.MessageArriving(l.view.Leader) {
@@ -49,8 +56,10 @@ func (l *Loop) afterStep(now core.Instant, c *core.Core) {
 		for _, w := range r.Writes {
 			l.write(w)
 		}
+		// The view comes first, because the handlers of the events read it.
 		l.publish(c)
-		for _, e := range r.Events { // before the messages, which carry the signatures of a commit
+		// The events come before the messages: a commit is signed here, and its message carries the signature.
+		for _, e := range r.Events {
 			l.event(e)
 		}
 		l.send(c, r.Messages)
@@ -65,10 +74,13 @@ func (l *Loop) afterStep(now core.Instant, c *core.Core) {
 	l.traceStep(now, c)
 }
 
-// write queues one atomic change of the chain. The core learns in a later step that it is durable.
+// write queues one atomic change of the chain in the store. When the change is durable, a later step reports that to
+// the core, which only then acknowledges it.
 func (l *Loop) write(w replication.Write) {
 	b := blockstore.Batch{Append: w.Append, Cut: w.Cut, NoSync: w.NoSync}
-	for _, appended := range w.Append { // in one batch with the block, so that no start has to execute it
+	// The result of a block is stored in the same batch as the block. So a restart never has to execute a block, and
+	// cannot fail because the application gives another result than before (A1).
+	for _, appended := range w.Append {
 		b.Results = append(b.Results, l.cfg.Executor.Result(appended.Hash()))
 	}
 	var snapshot Snapshot
@@ -84,13 +96,16 @@ func (l *Loop) write(w replication.Write) {
 		t := uint64(*w.Nacked)
 		b.Nacked = &t
 	}
-	if r := w.Commit; r != nil && snapshot == nil { // a snapshot contains its own
+	// The install of a snapshot contains its own commit.
+	if r := w.Commit; r != nil && snapshot == nil {
 		b.Commit = &blockstore.Commit{Height: r.Ref.Height, Hash: r.Ref.Hash, CTerm: uint64(r.CTerm), From: r.From}
 	}
 	seq := w.Seq
 	l.cfg.Store.Enqueue(b, func(err error) {
 		if err != nil {
-			return // the store stops the node
+			// After a failed fsync the content of the disk is unknown, so the write is neither reported nor retried.
+			// The store stops the node (R24).
+			return
 		}
 		if snapshot != nil {
 			snapshot.Written()
@@ -106,7 +121,8 @@ func (l *Loop) write(w replication.Write) {
 	}
 }
 
-// send sends messages of the core to other members.
+// send sends messages of the core to other members, with the signatures that the core asks for. It drops the messages
+// of a term that has ended, see [replication.Chain.Address].
 func (l *Loop) send(c *core.Core, ms []replication.Message) {
 	k := 0
 	for i := range ms {
@@ -117,6 +133,7 @@ func (l *Loop) send(c *core.Core, ms []replication.Message) {
 			k++
 		}
 	}
+	// The trace must have a message before any other node can react to it.
 	l.trace.Flush()
 	for i := range ms[:k] {
 		if err := l.cfg.Peers.SendChain(&ms[i]); err != nil {
@@ -125,7 +142,8 @@ func (l *Loop) send(c *core.Core, ms []replication.Message) {
 	}
 }
 
-// fetch asks a member for blocks on a goroutine of its own. The core gets the answer, or an error, in any case.
+// fetch asks a member for blocks, on a goroutine of its own. It always reports an answer or an error to the core, which
+// starts no other fetch until then.
 func (l *Loop) fetch(q replication.Fetch) {
 	l.cfg.Tasks.Go(func(ctx context.Context) {
 		q.Within = max(time.Second, q.Within)
@@ -143,7 +161,7 @@ func (l *Loop) fetch(q replication.Fetch) {
 	})
 }
 
-// publish passes the state after a step to the observer.
+// publish passes the state after a step to the observer. The rest of the node reads this view, and never the cores.
 func (l *Loop) publish(c *core.Core) {
 	s := c.Status()
 	l.cfg.Observer.Configuration(s.Cfg)
@@ -159,7 +177,8 @@ func (l *Loop) publish(c *core.Core) {
 	l.view = new(v)
 	l.cfg.Observer.ViewChanged(old, l.view)
 	if v.Role == core.RoleLeader && (old.Role != v.Role || v.Term != old.Term) {
-		l.cfg.Signatures.Wake() // it signs the block that waits
+		// This node has just won an election, and may now sign a block that the previous leader left unsigned.
+		l.cfg.Signatures.Wake()
 	}
 }
 
@@ -170,10 +189,12 @@ func (l *Loop) event(e replication.Event) {
 	case replication.EventCommitted:
 		l.cfg.Executor.Finalize(e.Ref.Height, e.CTerm, l.chain)
 	case replication.EventTip:
+		// The event may be outdated by a later change in the same step.
 		if l.chain.CanPropose() && l.chain.Tip() == e.Ref {
 			l.cfg.Executor.BuildOn(e.Ref, l.view.Term)
 		}
 	case replication.EventAppended:
+		// The block is another leader's, so a block that this node still builds could never be proposed.
 		if !l.chain.Leading() {
 			l.cfg.Executor.StopBuilding()
 		}
@@ -181,9 +202,9 @@ func (l *Loop) event(e replication.Event) {
 	}
 }
 
-// The methods from here on are for other goroutines. Each method runs a function in one step of the owner
-// loop. The conditions that the function checks still hold when the core acts (PROTOCOL R1, R8). Those with a
-// bool do not wait for that step, and return false if there will be none because the node stops.
+// The methods from here on are for other goroutines. Each one posts a function that runs as one step of the owner loop,
+// so the conditions that the function checks still hold when the core acts (R1). The methods that return a bool do not
+// wait for that step. They return false if there will be none, because the node is stopping.
 
 // Begin gives the core the stored state of the election. It is called once, before raftify starts.
 func (l *Loop) Begin() {
@@ -193,7 +214,8 @@ func (l *Loop) Begin() {
 	})
 }
 
-// Propose proposes a block that this node has built as the leader. proposed gets the result in the same step.
+// Propose proposes a block that this node has built as the leader. proposed is called in the same step, with the error
+// of [replication.Chain.Propose].
 func (l *Loop) Propose(b *block.Block, proposed func(error)) bool {
 	return l.election.Post(func(now core.Instant, c *core.Core) {
 		err := l.chain.Propose(now, b)
@@ -206,8 +228,8 @@ func (l *Loop) Propose(b *block.Block, proposed func(error)) bool {
 type Result uint8
 
 const (
-	// ResultNone means that nobody waits for a result any more, that the parent has none, or that this program does not
-	// have the code that executes the block (PROTOCOL U2).
+	// ResultNone means that the block was not executed: its result is no longer needed, the state of its parent is
+	// missing, or this program lacks its code. The block may be valid, so the node does not refuse it (U2).
 	ResultNone Result = iota
 	// ResultReproduced means that the execution gives the block's state root.
 	ResultReproduced
@@ -215,7 +237,8 @@ const (
 	ResultMismatch
 )
 
-// Executed reports the result of an execution, which result returns in the loop's step.
+// Executed reports that the execution of a block has ended. result is called in the step of the owner loop, because a
+// snapshot that is installed before that step makes the result obsolete.
 func (l *Loop) Executed(b block.Hash, result func() Result) bool {
 	return l.election.Post(func(now core.Instant, c *core.Core) {
 		switch r := result(); r {
@@ -228,13 +251,14 @@ func (l *Loop) Executed(b block.Hash, result func() Result) bool {
 	})
 }
 
-// WithChain calls use with the replication core.
+// WithChain calls use with the replication core, in a step of the owner loop.
 func (l *Loop) WithChain(use func(OwnChain)) bool {
 	return l.election.Post(func(core.Instant, *core.Core) { use(l.chain) })
 }
 
-// Receive gives the core a message of another member. A small block is executed at once: on an idle node a change of
-// goroutine costs more than the work.
+// Receive gives the core a message of another member. A small proposal is executed at once, on the caller's goroutine,
+// because on an idle node a switch of goroutines costs more than the execution. That decides nothing: the core still
+// checks whether it may append the block.
 func (l *Loop) Receive(m replication.Message) {
 	if n := block.Height(len(m.Signatures)); n > 0 {
 		l.cfg.Signatures.Receive(m.Ref.Height+1-n, m.Signatures...)
@@ -256,8 +280,9 @@ func (l *Loop) PeerUp(id string) {
 	})
 }
 
-// ReadIndex returns the height that a linearizable read must include. The leader notes its commit, at least the height
-// of the takeover, and then proves by a heartbeat round that it still leads (PROTOCOL R20).
+// ReadIndex returns the height that a linearizable read must include, as Raft's ReadIndex does. The leader first notes
+// that height, see [replication.Chain.ReadHeight]. Then a majority must answer a heartbeat that was sent afterwards.
+// That proves that no newer leader had been elected, and so none could have committed more (R20).
 func (l *Loop) ReadIndex(ctx context.Context) (block.Height, error) {
 	var h block.Height
 	ok := false

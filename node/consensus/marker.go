@@ -15,9 +15,16 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Marker owns a file outside the data directory. The file records that the node was once a member of a cluster
-// (PROTOCOL R26), and what its runs have shown to other nodes (R3). A data directory with less than that is a stale
-// copy. For one goroutine at a time, except for Failure.
+// Marker owns a small file outside of the data directory. The protocol assumes that a node never forgets a vote or an
+// acknowledged block, and an operator breaks that by emptying the directory or by restoring a copy of it. The directory
+// cannot show that by itself, but a file elsewhere can:
+//
+//   - The file exists once the node has been a member of a cluster. With an empty directory the node then joins, and
+//     never bootstraps a second cluster (R26).
+//   - The file has the node's high-water mark: its newest boot number, term, configuration version and acknowledged
+//     position. A directory with less is a stale copy, and the node refuses to start with it (R3).
+//
+// A Marker is for one goroutine at a time, except for Failure.
 type Marker struct {
 	disk    blockstore.FS
 	path    string                // "" if there is no file: then nothing is recorded and nothing is checked
@@ -29,7 +36,8 @@ type Marker struct {
 // markerEvery is how often the marker is written while the node acknowledges new blocks.
 const markerEvery = time.Second
 
-// NewMarker returns the marker of the node id in the directory dir of a disk. With dir "" there is none.
+// NewMarker returns the marker of the node id in the directory dir of a disk. If dir is "", the marker has no file and
+// checks nothing.
 func NewMarker(disk blockstore.FS, dir, id, chainID string) *Marker {
 	if dir == "" {
 		return &Marker{}
@@ -51,10 +59,12 @@ func (m *Marker) Exists() bool {
 	return err == nil
 }
 
-// CheckDir returns driver.ErrStaleDir if the stored state of the election and the stored chain are older than
-// the marker. election is nil for an empty directory, which belongs to a node that joins; position is the promised
-// position of the stored chain. CheckDir must be called before the boot number of this run is stored: otherwise a
-// stale copy would catch up with the marker after enough starts.
+// CheckDir returns driver.ErrStaleDir if the data directory has less than the marker records. election is the stored
+// hard state, and position the promised position of the stored chain. An empty directory has no hard state and passes:
+// the node joins as a new incarnation, which has promised nothing.
+//
+// CheckDir must be called before the boot number of this run is stored. Otherwise each refused start would raise that
+// number, and a stale copy would catch up with the marker after enough starts.
 func (m *Marker) CheckDir(election []byte, position core.Position) error {
 	if m.path == "" || election == nil {
 		return nil
@@ -67,6 +77,7 @@ func (m *Marker) CheckDir(election []byte, position core.Position) error {
 	if err != nil || recorded == nil {
 		return err
 	}
+	// This is the mark with which the run would begin, so it has the next boot number.
 	now := core.HighWaterMark{
 		ID: hs.ID, Inc: hs.Inc, Boot: hs.Boot + 1, Term: hs.Term, Cfg: hs.Cfg.Version,
 		Pos: position,
@@ -77,7 +88,7 @@ func (m *Marker) CheckDir(election []byte, position core.Position) error {
 	return nil
 }
 
-// read returns nil if there is no marker.
+// read returns the mark in the file, or nil if there is no file.
 func (m *Marker) read() (*core.HighWaterMark, error) {
 	raw, err := blockstore.ReadFile(m.disk, m.path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -100,7 +111,8 @@ func (m *Marker) read() (*core.HighWaterMark, error) {
 	return &s.HighWaterMark, nil
 }
 
-// Write brings the file up to date. It writes nothing before the node is a member of a cluster.
+// Write brings the file up to date. It writes nothing before the node is a member of a cluster, because the file would
+// keep the node from its first bootstrap.
 func (m *Marker) Write(s core.HighWaterMark) error {
 	if m.path == "" || s == m.written || s.Cfg.Ver == 0 {
 		return nil
@@ -120,7 +132,8 @@ type MarkerSource interface {
 }
 
 // Run writes the file about once a second, and a last time when the election stops. No acknowledgement waits for the
-// file. A stale copy that lacks less than a second of work is found by the other nodes.
+// file, because that would add a second fsync to each commit. So the marker can miss a copy that lacks only the last
+// second, and only the other nodes can detect such a copy (R3).
 func (m *Marker) Run(election MarkerSource) {
 	tick := time.NewTicker(markerEvery)
 	defer tick.Stop()

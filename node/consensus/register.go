@@ -7,14 +7,16 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Register has the decisions of operators that the register of the election holds (PROTOCOL R27). So they are on a
-// majority of disks, and each later leader has them.
+// Register holds the decisions of operators that must outlast a change of the leader. It is the value of raftify's
+// register, which is part of the configuration. So it is stored on a majority of the disks, and each later leader has
+// it (R27).
 //
-// The value has two numbers of 8 bytes, big-endian: the count of the changes, and PausedUntil. If messages are
-// disabled, Version and their types follow, with a zero byte between two. It is empty before the first change.
+// The encoded value begins with two big-endian numbers of 8 bytes: the count of the changes, and PausedUntil. If
+// messages are disabled, Version and their types follow, separated by zero bytes. The value is empty before the first
+// change.
 type Register struct {
-	// PausedUntil is the end of the newest pause of the automatic changes of the members (PROTOCOL R16), in Unix
-	// milliseconds. It may have passed.
+	// PausedUntil is the time, in Unix milliseconds, until which the leader admits, promotes and demotes no member
+	// automatically. Operators set it for maintenance (R16). It may have passed.
 	PausedUntil int64
 	// Disabled has the types of the messages that no leader executes while the chain runs Version.
 	Version  string
@@ -47,7 +49,8 @@ func (r Register) DisabledIn(version string) []string {
 	return r.Disabled
 }
 
-// Request returns the request that makes r the value after the one that it was decoded from.
+// Request returns the request that stores r. The request has an effect only if the register has not changed since r was
+// decoded.
 func (r Register) Request() []byte {
 	value := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, r.count+1), uint64(r.PausedUntil))
 	if len(r.Disabled) == 0 {
@@ -56,13 +59,14 @@ func (r Register) Request() []byte {
 	return append(value, r.Version+"\x00"+strings.Join(r.Disabled, "\x00")...)
 }
 
-// PausedUntil returns [Register.PausedUntil] of a configuration.
+// PausedUntil returns [Register.PausedUntil] of a configuration. It decodes only the head of the value, because the
+// owner loop calls it in each step.
 func PausedUntil(cfg core.Configuration) int64 {
 	return DecodeRegister(cfg.Register[:min(len(cfg.Register), registerHeadBytes)]).PausedUntil
 }
 
-// changeRegister is the core.ChangeRegister of a node. A request is the next value. The count keeps a late copy of a
-// request from undoing a later one.
+// changeRegister is the core.ChangeRegister of a node: a compare-and-swap on the count. A request is the next value. It
+// may be applied again when its answer was lost, and the count keeps such a late copy from undoing a later change.
 func changeRegister(value, request []byte) ([]byte, error) {
 	if DecodeRegister(request).count != DecodeRegister(value).count+1 {
 		return value, nil

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// MaxAhead is how far above the final chain signatures are kept.
+	// MaxAhead is how many heights above the final chain a received signature is kept. It bounds the memory.
 	MaxAhead = 8192
 	// AskAfter is how long a committed block waits for its signature before the members are asked. The pause doubles
-	// after each round of requests. askTimeout bounds the pause and the round.
+	// after each round of requests. askTimeout bounds both the pause and the round.
 	AskAfter   = 20 * time.Millisecond
 	askTimeout = 500 * time.Millisecond
 	// unsignedLogAfter is how long a block waits before that is logged, and unsignedLogEvery how often it is logged.
@@ -47,18 +47,22 @@ type Members interface {
 	Signatures(ctx context.Context, id string, from block.Height) (SignatureList, error)
 }
 
-// Signatures provides the signature of each committed block (PROTOCOL R12). The leader makes it. The other nodes
-// receive it with the commit or with the fetched block, or else ask the members for it. The zero signature stands for
-// none. Safe for concurrent use.
+// Signatures provides the signature of each committed block, which makes the block final. Only the leader signs. The
+// other nodes receive the signature with the commit or with a fetched block, or else ask the members for it (R12).
+//
+// Signatures need no majority. If a leader crashes after a commit, its successor has the same block and signs it.
+// Ed25519 is deterministic, so both signatures would even be the same bytes.
+//
+// The zero signature stands for none. Signatures is safe for concurrent use.
 type Signatures struct {
 	cfg     *SignerConfig
 	signer  signer
 	members Members       // nil before Connect
-	changed chan struct{} // Await has to look again
+	changed chan struct{} // wakes Await
 
 	mu    sync.Mutex
-	floor block.Height                      // the final chain has the heights up to here
-	ahead map[block.Height]pendingSignature // above floor
+	floor block.Height                      // the final chain has the signatures up to here
+	ahead map[block.Height]pendingSignature // the signatures above floor
 }
 
 // pendingSignature is the signature of a block that is not in the final chain yet.
@@ -78,7 +82,9 @@ func NewSignatures(cfg SignerConfig) *Signatures {
 // Connect sets the members that are asked for missing signatures. Call it before the node runs.
 func (s *Signatures) Connect(m Members) { s.members = m }
 
-// Receive keeps the signatures of the heights from first on. Each one is verified when its block is committed.
+// Receive keeps the signatures of the heights from first on. They may arrive before their blocks, so each one is
+// verified only when its block is committed. A received signature never replaces one that is here, which may be
+// verified already.
 func (s *Signatures) Receive(first block.Height, list ...block.Signature) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,7 +97,8 @@ func (s *Signatures) Receive(first block.Height, list ...block.Signature) {
 	}
 }
 
-// Wake has Await look again: this node has won an election, or a snapshot has replaced the block that waits.
+// Wake makes a blocked Await check its conditions again. It is called when this node has won an election, and when a
+// snapshot has replaced the block that Await waits for.
 func (s *Signatures) Wake() { wait.Wake(s.changed) }
 
 // keep keeps a signature that needs no verification.
@@ -104,12 +111,12 @@ func (s *Signatures) keep(h block.Height, signature block.Signature) {
 	}
 }
 
-// ForgetUpTo drops the signatures that the final chain has taken over.
+// ForgetUpTo drops the signatures up to h. Call it after the final chain has got them.
 func (s *Signatures) ForgetUpTo(h block.Height) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h == s.floor+1 {
-		delete(s.ahead, h)
+		delete(s.ahead, h) // the usual case needs no scan of the map
 	} else {
 		maps.DeleteFunc(s.ahead, func(k block.Height, _ pendingSignature) bool { return k <= h })
 	}
@@ -128,11 +135,13 @@ func (s *Signatures) inMemory(h block.Height) block.Signature {
 	if p, ok := s.pending(h); ok {
 		return p.signature
 	}
-	return s.cfg.Final.RecentSignature(h) // the final chain has it before ForgetUpTo drops it
+	// The final chain gets a signature before ForgetUpTo drops it here, so this order of look-ups misses none.
+	return s.cfg.Final.RecentSignature(h)
 }
 
-// Recent returns the signatures of at most count heights up to h, for a message: those that are in memory, in ascending
-// order. The last one is that of h. It reads no disk.
+// Recent returns the signatures that a message carries: those of at most count heights up to h, in ascending order. The
+// last one is that of h, and may be zero; the others have no gap. Recent reads only memory, because the owner loop
+// calls it.
 func (s *Signatures) Recent(h, count block.Height) (list []block.Signature) {
 	for below := h - min(count, replication.MaxSignatures); h > below; h-- {
 		signature := s.inMemory(h)
@@ -145,17 +154,20 @@ func (s *Signatures) Recent(h, count block.Height) (list []block.Signature) {
 	return list
 }
 
-// At returns the signature of a height for a member, who verifies it.
+// At returns the signature of a height for another member, or zero. It does not verify the signature, because the
+// receiver does.
 func (s *Signatures) At(h block.Height) block.Signature {
 	signature := s.inMemory(h)
 	if signature.IsZero() && h <= s.cfg.Final.Tip().Height {
-		signature, _ = s.cfg.Store.Signature(h) // the member asks for a missing one, and Answer reports the damage
+		// After a read error the member gets zero and asks again, and Answer then reports the damage.
+		signature, _ = s.cfg.Store.Signature(h)
 	}
 	return signature
 }
 
-// Answer returns the signatures from a height on, for a member that lacks the first one. If that one is damaged here,
-// the leader signs the block again.
+// Answer returns the signatures from a height on, for a member that lacks the first one. If the stored signature of
+// that height is damaged here, Answer starts its repair. A leader also signs the block again, because every node may
+// have lost that signature (R12).
 func (s *Signatures) Answer(ctx context.Context, from block.Height) SignatureList {
 	out := SignatureList{Base: s.cfg.Store.Base()}
 	for h := from; len(out.List) < replication.MaxSignatures; h++ {
@@ -166,7 +178,7 @@ func (s *Signatures) Answer(ctx context.Context, from block.Height) SignatureLis
 		out.List = append(out.List, signature)
 	}
 	if from == 0 || from > s.cfg.Final.Stored() {
-		return out
+		return out // the store has no signature there that could be damaged
 	}
 	signers := s.cfg.Final.Signers()
 	if hash, err := s.cfg.Store.TrustedHash(from); err == nil && !signers.Verify(from, hash, out.List[0]) {
@@ -176,12 +188,16 @@ func (s *Signatures) Answer(ctx context.Context, from block.Height) SignatureLis
 	return out
 }
 
-// SignCommitted signs a block in the step that has committed it, if this node leads. So the signature leaves with the
-// commit. Blocks are signed in order: after an error Await tries again, and reports it. Owner loop.
+// SignCommitted signs a block in the step that has committed it, if this node leads. The signature then leaves in the
+// same message as the commit. SignCommitted ignores errors, because Await tries again and reports them. It runs in the
+// owner loop.
 func (s *Signatures) SignCommitted(own OwnChain, ref replication.Ref, signers block.Signers) {
-	_, signed := s.pending(ref.Height)
-	_, follows := s.pending(ref.Height - 1)
-	if signed || !follows && s.cfg.Final.Tip().Height < ref.Height-1 {
+	if _, signed := s.pending(ref.Height); signed {
+		return
+	}
+	// Blocks are signed in order. If the parent has no signature yet, Await signs both in their turn.
+	_, parentPending := s.pending(ref.Height - 1)
+	if !parentPending && s.cfg.Final.Tip().Height < ref.Height-1 {
 		return
 	}
 	if signature, err := s.signer.sign(own, ref, signers); err == nil {
@@ -189,23 +205,31 @@ func (s *Signatures) SignCommitted(own OwnChain, ref replication.Ref, signers bl
 	}
 }
 
-// verified returns the signature of a committed block if a valid one is here. It drops an invalid one.
+// verified returns the signature of a committed block if a valid one is here. It drops an invalid one, so that Receive
+// can accept another.
 func (s *Signatures) verified(ref replication.Ref, signers block.Signers) (block.Signature, bool) {
 	p, ok := s.pending(ref.Height)
-	if !ok || p.checked || signers.Verify(ref.Height, ref.Hash, p.signature) {
-		return p.signature, ok
+	if !ok {
+		return block.Signature{}, false
+	}
+	if p.checked || signers.Verify(ref.Height, ref.Hash, p.signature) {
+		return p.signature, true
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ahead[ref.Height] == p {
+	if s.ahead[ref.Height] == p { // a valid one may have replaced it during the verification
 		delete(s.ahead, ref.Height)
 	}
 	return block.Signature{}, false
 }
 
-// Await returns the signature of the next block of the final chain, however long that takes. It returns the zero
-// signature if the members have pruned the block, and [context.Canceled] when ctx ends or obsolete returns true.
-// Finalizer.
+// Await returns the signature of the next block of the final chain, however long that takes. It takes the first of
+// three sources: a message brings the signature, this node leads and signs, or a member answers a request.
+//
+// It returns the zero signature if the members have pruned the block. Only final blocks are pruned, so the node may go
+// on without the signature (R12). It returns [context.Canceled] when ctx ends or obsolete returns true.
+//
+// Only the goroutine that finalizes blocks calls it.
 func (s *Signatures) Await(
 	ctx context.Context, ref replication.Ref, signers block.Signers, obsolete func() bool,
 ) (block.Signature, error) {
@@ -219,6 +243,7 @@ func (s *Signatures) Await(
 	asking.Go(func() { s.askUntilFound(ctx, ref, signers) })
 	for !obsolete() {
 		signature, err := s.signer.signInLoop(ctx, ref, signers)
+		// These two errors can pass: this node may be elected, or may get the key or the signature from a member.
 		if !errors.Is(err, errNotElected) && !errors.Is(err, keyring.ErrMissing) {
 			return signature, err
 		}
@@ -234,8 +259,8 @@ func (s *Signatures) Await(
 	return block.Signature{}, context.Canceled
 }
 
-// askUntilFound has a goroutine of its own, so that a member that does not answer delays neither a signature that
-// arrives meanwhile nor a new leader.
+// askUntilFound repeats Obtain until it has the signature. It runs on a goroutine of its own, so that a member that
+// does not answer delays neither a signature that arrives meanwhile nor the signing after an election.
 func (s *Signatures) askUntilFound(ctx context.Context, ref replication.Ref, signers block.Signers) {
 	logAt := time.Now().Add(unsignedLogAfter)
 	for pause := AskAfter; wait.Sleep(ctx, pause); pause = min(2*pause, askTimeout) {
@@ -252,8 +277,9 @@ func (s *Signatures) askUntilFound(ctx context.Context, ref replication.Ref, sig
 	}
 }
 
-// Obtain makes one attempt to get the valid signature of a committed block. The leader signs, and first asks the
-// members for a key that it lacks (PROTOCOL K4). Otherwise the members are asked for the signature.
+// Obtain makes one attempt to get the valid signature of a committed block. A leader signs the block. If it was away
+// during a rotation and lacks the key, it first asks the members for that key (K4). A node that cannot sign asks the
+// members for the signature.
 func (s *Signatures) Obtain(ctx context.Context, ref replication.Ref, signers block.Signers) (block.Signature, error) {
 	signature, err := s.signer.signInLoop(ctx, ref, signers)
 	if errors.Is(err, keyring.ErrMissing) {
@@ -271,7 +297,8 @@ func (s *Signatures) Obtain(ctx context.Context, ref replication.Ref, signers bl
 	return signature, nil
 }
 
-// ask asks all connected members at once, and returns the first valid signature.
+// ask asks all connected members at once, and returns the first valid signature. It keeps the later signatures of that
+// answer, which the next blocks will need.
 func (s *Signatures) ask(ctx context.Context, ref replication.Ref, signers block.Signers) (block.Signature, error) {
 	if s.members == nil {
 		return block.Signature{}, errNoSignature

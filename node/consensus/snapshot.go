@@ -13,7 +13,7 @@ import (
 type Snapshot interface {
 	// Final returns its block, with the signature and the term of the commit certificate.
 	Final() block.Final
-	// Begin ends all work on the present chain, and returns the change to write. Owner loop.
+	// Begin ends all work on the present chain, and returns the change to write. It runs in the owner loop.
 	Begin() *blockstore.SnapshotInstall
 	// Queued is called in the same step, when the change is in the queue of the store.
 	Queued()
@@ -21,8 +21,9 @@ type Snapshot interface {
 	Written()
 }
 
-// Install replaces the own chain by a snapshot if start, called in the loop's step, returns true. done gets the result.
-// If that is nil, the core returns s with the change that it wants written (PROTOCOL R11).
+// Install replaces the own chain by a snapshot, in one step of the owner loop. That step first calls start, with which
+// the caller can still withdraw by returning false. Otherwise done gets the result of
+// [replication.Chain.InstallSnapshot]. If that is nil, the loop writes the snapshot and calls the methods of s (R11).
 func (l *Loop) Install(s Snapshot, start func() bool, done func(error)) bool {
 	return l.election.Post(func(now core.Instant, c *core.Core) {
 		if !start() {
@@ -36,14 +37,14 @@ func (l *Loop) Install(s Snapshot, start func() bool, done func(error)) bool {
 }
 
 // SetSnapshotPending stops the requests for blocks while a snapshot is being transferred, or starts them again.
-// pauseFetching applies it in the step that is posted here.
 func (l *Loop) SetSnapshotPending(on bool) {
 	l.snapshotPending.Store(on)
+	// The empty step makes afterStep run, which applies the change.
 	l.election.Post(func(core.Instant, *core.Core) {})
 }
 
-// pauseFetching stops block requests while a snapshot is being transferred. A node that leads or campaigns fetches
-// blocks in any case: others wait for it.
+// pauseFetching stops the requests for blocks while a snapshot is being transferred. A node that leads or campaigns
+// fetches blocks in any case: it cannot install the snapshot, and the cluster waits for its takeover.
 func (l *Loop) pauseFetching(now core.Instant, c *core.Core) {
 	on := l.snapshotPending.Load() && MayInstall(c.Status().Role)
 	if on != l.fetchPaused {
@@ -53,10 +54,12 @@ func (l *Loop) pauseFetching(now core.Instant, c *core.Core) {
 	}
 }
 
-// FetchPaused reports whether the core waits for a snapshot instead of fetching blocks. Owner loop.
+// FetchPaused reports whether the core waits for a snapshot instead of fetching blocks. Only the owner loop may call
+// it.
 func (l *Loop) FetchPaused() bool { return l.fetchPaused }
 
-// MayInstall reports whether a node may wait for a state, and install it: leaders and candidates do not (R11).
+// MayInstall reports whether a node in this role may wait for a snapshot and install it. A leader or candidate may not,
+// because the install would replace the chain on which its takeover and its proposals build (R11).
 func MayInstall(role core.Role) bool { return role == core.RoleFollower || role == core.RoleLearner }
 
 // CommitTerm returns the term in the certificate of a block that the core has received, 0 for none.

@@ -6,7 +6,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// tracedChain records the calls of the election core that only the replication core receives.
+// tracedChain records the votes of a won election. The election core passes them directly to its hook, so the loop
+// would not see them otherwise.
 type tracedChain struct {
 	*replication.Chain
 	t *trace.Writer
@@ -17,7 +18,7 @@ func (c tracedChain) Elected(now core.Instant, term core.Term, reports []core.Re
 	c.Chain.Elected(now, term, reports)
 }
 
-// hook returns the functions that the election core calls.
+// hook returns the hook of the election core: the replication core, wrapped if there is a trace.
 func (l *Loop) hook() core.Hook {
 	if l.trace == nil {
 		return l.chain
@@ -47,7 +48,7 @@ func (l *Loop) traceElection() func(core.Ready) {
 	return l.trace.Election
 }
 
-// traceChain records what the replication core wants, before it is carried out.
+// traceChain records the actions of the replication core, before they are carried out.
 func (l *Loop) traceChain(c *core.Core, r *replication.Ready) {
 	if l.trace != nil {
 		l.trace.Chain(l.cfg.ID, c.Status().Role == core.RoleLeader, r)

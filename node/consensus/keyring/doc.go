@@ -15,7 +15,8 @@
 //	Rotate(grant) ----------------------------------> builds block h with the rotation
 //	                           verifies <------------ signs h with the new key
 //
-// Package cluster has the left side, package execution the right one.
+// The voters store the key before the chain names it, because any of them may lead next and must then sign with it
+// (K4). Package cluster distributes the key, and package execution builds the block.
 //
 // # Durable data
 //

@@ -21,7 +21,8 @@ import (
 
 const filePurpose = "baton/keyring/v1"
 
-// Path returns the path of the file. Each node key has its own, so a change of that key never overwrites the only copy.
+// Path returns the path of the file. Each node key has a file of its own, so a change of the node key never overwrites
+// the only copy of the processor keys.
 func (c *Config) Path() string {
 	return filepath.Join(c.Dir, fmt.Sprintf("%s.%.8s.keys", c.ID, block.KeyOf(c.NodeKey).String()))
 }
@@ -34,6 +35,7 @@ func Stored(disk blockstore.FS, dir, id string) bool {
 	})
 }
 
+// cipher returns the cipher of the file. Its key is derived from the node key, so the file alone gives a thief nothing.
 func (c *Config) cipher() (cipher.AEAD, error) {
 	secret, err := hkdf.Key(sha256.New, c.NodeKey.Seed(), nil, filePurpose, 32)
 	if err != nil {
@@ -46,7 +48,7 @@ func (c *Config) cipher() (cipher.AEAD, error) {
 	return cipher.NewGCMWithRandomNonce(b)
 }
 
-// read returns nil if there is no file.
+// read returns the content of the file, or nil if there is no file.
 func (c *Config) read() (*content, error) {
 	if c.Dir == "" {
 		return nil, nil
@@ -101,7 +103,8 @@ func (c *Config) write(now *content) error {
 	return nil
 }
 
-// CopyFor writes the keys into the file for another node key, and returns its path.
+// CopyFor writes the keys into the file for another node key, and returns its path. A node needs that before it changes
+// its node key, because the new key cannot open the old file.
 func (r *Ring) CopyFor(nodeKey ed25519.PrivateKey) (string, error) {
 	next := r.cfg
 	next.NodeKey = nodeKey

@@ -26,11 +26,12 @@ const askTimeout = 2 * time.Second
 
 // Config has the settings of a Ring.
 type Config struct {
-	// Key is the processor key of the config. From is the first height that it signs, if it is a later key than the one
-	// of the genesis file, otherwise 0.
+	// Key is the processor key of the config. From is the first height that it signs if it comes from a rotation, and 0
+	// if it is the key of the genesis file.
 	Key  ed25519.PrivateKey
 	From block.Height
-	// The file is in the directory Dir of Disk, and belongs to the node ID with NodeKey. Without Dir nothing is stored.
+	// The file is in the directory Dir of Disk. It is named after the node ID, and encrypted for NodeKey. Without Dir
+	// nothing is stored.
 	Disk    blockstore.FS
 	Dir, ID string
 	NodeKey ed25519.PrivateKey
@@ -47,7 +48,8 @@ type Members interface {
 type Ring struct {
 	cfg     Config
 	members atomic.Pointer[Members]
-	now     atomic.Pointer[content] // signing never waits for the disk
+	// now is read without the lock, because the owner loop signs and must not wait for a write of the file.
+	now atomic.Pointer[content]
 
 	mu     sync.Mutex // one change at a time
 	stored *content   // equal to the file, or to the config if there is no file
@@ -56,12 +58,12 @@ type Ring struct {
 // content is the content of the file. A published value is never modified.
 type content struct {
 	Keys []ed25519.PrivateKey `json:"keys"` // the newest first
-	// Revoked may also have keys that the ring lacks.
+	// Revoked has the public keys that the root keys have revoked, also those whose private key the ring lacks.
 	Revoked []block.Key `json:"revoked"`
 	// Present is the key that signs the newest final block, and From its first height.
 	Present block.Key    `json:"present"`
 	From    block.Height `json:"from"`
-	// Serial is that of the newest grant of the root keys.
+	// Serial is the serial of the newest grant of the root keys that the ring has followed.
 	Serial uint64 `json:"serial"`
 }
 
@@ -124,13 +126,15 @@ func (r *Ring) Keys() []ed25519.PrivateKey {
 	return append(valid, revoked...)
 }
 
-// Revoked reports whether the root keys have granted another key after this one (PROTOCOL K6).
+// Revoked reports whether the root keys have granted another key after this one. Such a key may be stolen, so its
+// holder must not be able to halt the cluster or to take part in a recovery (K6).
 func (r *Ring) Revoked(key block.Key) bool { return slices.Contains(r.now.Load().Revoked, key) }
 
 // Serial returns the serial of the newest grant of the root keys that the ring has followed, 0 without one.
 func (r *Ring) Serial() uint64 { return r.now.Load().Serial }
 
-// Add adds a key and returns when it is durable. After an error the key is in memory only.
+// Add adds a key and returns when it is durable. A rotation waits for that on the voters, so that a crash cannot leave
+// committed blocks that nobody can sign (K4). After an error the key is in memory only.
 func (r *Ring) Add(key ed25519.PrivateKey) error {
 	return r.change(func(c *content) {
 		if c.find(block.KeyOf(key)) < 0 {
@@ -139,18 +143,25 @@ func (r *Ring) Add(key ed25519.PrivateKey) error {
 	})
 }
 
-// Follow records which key is the present one and which keys are revoked, according to a final state. It also repeats a
-// write that has failed. A node that lacks all valid keys revokes none, and a revoked key never becomes the present one
-// again.
+// Follow records which key is the present one and which keys are revoked, according to the list of signers of a final
+// state. It also repeats a write that has failed.
 func (r *Ring) Follow(s block.Signers) error {
 	newest := s.Newest()
 	return r.change(func(c *content) {
-		if c.find(newest.PublicKey) < 0 || newest.Serial < c.Serial { // see Outdated
+		if c.find(newest.PublicKey) < 0 {
+			// The ring lacks the newest key. If it revoked the older ones, the node would have no valid key at all.
+			return
+		}
+		if newest.Serial < c.Serial {
+			// The list is older than a grant that the ring has seen, see Outdated. A revoked key must never become the
+			// present one again (K6).
 			return
 		}
 		c.Present = newest.PublicKey
 		c.From = newest.From
 		if newest.Serial > c.Serial {
+			// A new grant of the root keys revokes all earlier keys: those in the list, and those that only the ring
+			// has, such as the key of a rotation that failed (K6). The next statement takes the valid keys out again.
 			c.Revoked = []block.Key{s.First}
 			for _, r := range s.Rotations {
 				c.Revoked = append(c.Revoked, r.PublicKey)
@@ -161,7 +172,8 @@ func (r *Ring) Follow(s block.Signers) error {
 				}
 			}
 		}
-		// A key that was not listed at that time may be that of a later rotation.
+		// The keys of the newest grant and of the rotations after it are valid. This is checked at each call, because
+		// the ring may have held such a key, and revoked it, before the list named it.
 		c.Revoked = slices.DeleteFunc(slices.Clone(c.Revoked), func(key block.Key) bool {
 			named, listed := s.Find(key)
 			return listed && named.Serial == newest.Serial
@@ -170,8 +182,8 @@ func (r *Ring) Follow(s block.Signers) error {
 	})
 }
 
-// Outdated reports whether the ring has seen a grant of the root keys that a list lacks. Then the node catches up, or a
-// recovery has lost that grant.
+// Outdated reports whether the ring has seen a grant of the root keys that a list lacks. Either the node is still
+// catching up, or a recovery has lost that grant.
 func (r *Ring) Outdated(s block.Signers) bool { return s.Newest().Serial < r.Serial() }
 
 // Durable reports whether the file has all changes.
@@ -181,7 +193,8 @@ func (r *Ring) Durable() bool {
 	return r.now.Load().equal(r.stored)
 }
 
-// change publishes and stores a changed copy of the content.
+// change publishes a changed copy of the content, and then stores it. The change stays in memory if the write fails, so
+// that a node with a full disk can still sign.
 func (r *Ring) change(edit func(*content)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -199,22 +212,29 @@ func (r *Ring) change(edit func(*content)) error {
 	return nil
 }
 
+// equal reports whether two versions of the content are the same. Keys are only ever added, so their number is enough.
 func (c *content) equal(o *content) bool {
 	return c.Present == o.Present && c.From == o.From && c.Serial == o.Serial && len(c.Keys) == len(o.Keys) &&
 		slices.Equal(c.Revoked, o.Revoked)
 }
 
-// CheckConfigured returns [ErrWrongKey] if the key of the config is not in the list of a chain at a height. A later key
-// counts until the chain has reached its height, and after a recovery, which may have lost its rotation.
+// CheckConfigured returns [ErrWrongKey] if the key of the config does not belong to the chain whose list of signers at
+// the height h is s.
 func (r *Ring) CheckConfigured(s block.Signers, h block.Height) error {
 	key := block.KeyOf(r.cfg.Key)
-	if _, listed := s.Find(key); listed || r.cfg.From > 0 && (h < r.cfg.From || s.Newest().Formed > 0) {
+	if _, listed := s.Find(key); listed {
+		return nil
+	}
+	// The key of a rotation may be missing from the list for a good reason: the node has not caught up to that rotation
+	// yet, or a recovery has lost it.
+	if r.cfg.From > 0 && (h < r.cfg.From || s.Newest().Formed > 0) {
 		return nil
 	}
 	return fmt.Errorf("%w: it is %s, the chain's is %s", ErrWrongKey, key, s.Newest().PublicKey)
 }
 
-// Fetch returns a private key, and asks the members once if the ring lacks it. It returns [ErrMissing].
+// Fetch returns a private key. If the ring lacks it, Fetch asks each connected member once, and accepts only the key
+// that matches the public one. It returns [ErrMissing] if no member has it.
 func (r *Ring) Fetch(ctx context.Context, key block.Key) (ed25519.PrivateKey, error) {
 	if private := r.Key(key); private != nil {
 		return private, nil
