@@ -29,13 +29,15 @@ type background struct {
 	scheduling sync.Mutex
 
 	mu            sync.Mutex
-	running       bool  // a compaction, or the pause after it
-	refused       bool  // another one waits
-	lastErr       error // of a compaction, until its Done
-	failure       error // of any background work
+	running       bool  // a compaction runs, or the pause after a failed one
+	refused       bool  // another compaction waits for its turn
+	compactionErr error // the error of a compaction, until Done has handled it
+	failure       error // the newest error of any background work
 	failedAt      time.Time
 	damaged       map[string]bool // paths of table files
-	log, manifest string          // names of the files that Pebble writes to
+	// log and manifest are the names of the files that Pebble writes to.
+	log      string
+	manifest string
 }
 
 // watchBackground connects a new background to the options of a database.
@@ -45,10 +47,18 @@ func watchBackground(opts *pebble.Options) *background {
 	opts.Experimental.CompactionScheduler = b
 	on := opts.EventListener
 	on.BackgroundError = b.onError
-	on.CompactionEnd = func(i pebble.CompactionInfo) { b.locked(func() { b.lastErr = cmp.Or(i.Err, b.lastErr) }) }
-	on.DataCorruption = func(i pebble.DataCorruptionInfo) { b.locked(func() { b.damaged[i.Path] = true }) }
-	on.WALCreated = func(i pebble.WALCreateInfo) { b.locked(func() { b.log = filepath.Base(i.Path) }) }
-	on.ManifestCreated = func(i pebble.ManifestCreateInfo) { b.locked(func() { b.manifest = filepath.Base(i.Path) }) }
+	on.CompactionEnd = func(i pebble.CompactionInfo) {
+		b.locked(func() { b.compactionErr = cmp.Or(i.Err, b.compactionErr) })
+	}
+	on.DataCorruption = func(i pebble.DataCorruptionInfo) {
+		b.locked(func() { b.damaged[i.Path] = true })
+	}
+	on.WALCreated = func(i pebble.WALCreateInfo) {
+		b.locked(func() { b.log = filepath.Base(i.Path) })
+	}
+	on.ManifestCreated = func(i pebble.ManifestCreateInfo) {
+		b.locked(func() { b.manifest = filepath.Base(i.Path) })
+	}
 	return b
 }
 
@@ -58,12 +68,13 @@ func (b *background) locked(f func()) {
 	f()
 }
 
-// onError records a failed read; failStopFS reports failed writes. Pebble holds its lock while it reports a compaction,
-// so that one pauses in Done.
+// onError records a failed read and pauses; failStopFS reports failed writes. Pebble holds its lock while it reports a
+// failed compaction, so the pause for a compaction is left to Done.
 func (b *background) onError(err error) {
 	b.mu.Lock()
-	b.failure, b.failedAt = err, time.Now() //nolint:forbidigo // for operators
-	compaction := errors.Is(err, b.lastErr)
+	b.failure = err
+	b.failedAt = time.Now() //nolint:forbidigo // for operators
+	compaction := errors.Is(err, b.compactionErr)
 	b.mu.Unlock()
 	if !compaction {
 		b.pause()
@@ -81,7 +92,8 @@ func (b *background) pause() {
 func (b *background) check(fs FS) error {
 	b.mu.Lock()
 	paths := slices.Sorted(maps.Keys(b.damaged))
-	failure, since := b.failure, time.Since(b.failedAt)
+	failure := b.failure
+	since := time.Since(b.failedAt)
 	b.mu.Unlock()
 	for _, path := range paths {
 		if _, err := fs.Stat(path); !errors.Is(err, os.ErrNotExist) { // pruning or a snapshot may drop a whole file
@@ -108,29 +120,46 @@ func (b *background) Unregister() {
 func (b *background) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.refused = b.running || b.open.Err() != nil; b.refused {
+	b.refused = b.running || b.open.Err() != nil
+	if b.refused {
 		return false, nil
 	}
 	b.running = true
 	return true, b
 }
 
-// Done implements [pebble.CompactionGrantHandle]. It starts the compaction that waits, after a failure only later.
+// Done implements [pebble.CompactionGrantHandle]. It starts the compaction that waits. After a failed compaction it
+// pauses first.
 func (b *background) Done() {
-	var err error
-	b.locked(func() { err, b.lastErr = b.lastErr, nil })
-	if err != nil && !errors.Is(err, pebble.ErrCancelledCompaction) {
-		go func() { b.pause(); b.next() }() // Pebble wakes its waiters, such as Open, only after Done
-	} else {
+	b.mu.Lock()
+	err := b.compactionErr
+	b.compactionErr = nil
+	b.mu.Unlock()
+	if err == nil || errors.Is(err, pebble.ErrCancelledCompaction) {
 		b.next()
+		return
 	}
+	// Pebble wakes its waiters, such as Open, only after Done has returned. So the pause needs its own goroutine.
+	go func() {
+		b.pause()
+		b.next()
+	}()
 }
 
+// next offers the free turn to Pebble. If Pebble has no compaction for it, the next TrySchedule gets the turn.
 func (b *background) next() {
 	b.scheduling.Lock()
 	defer b.scheduling.Unlock()
-	for again := true; again && b.open.Err() == nil && !b.db.Schedule(b); {
-		b.locked(func() { again, b.running, b.refused = b.refused, b.refused, false }) // one may have come since
+	for b.open.Err() == nil && !b.db.Schedule(b) {
+		// TrySchedule may have refused a compaction since Schedule found none. Then the turn is offered again.
+		b.mu.Lock()
+		again := b.refused
+		b.running = again
+		b.refused = false
+		b.mu.Unlock()
+		if !again {
+			return
+		}
 	}
 }
 

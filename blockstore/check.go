@@ -17,8 +17,14 @@ import (
 // store goes on with the files that it has open, and loses their content when it is closed.
 var ErrFilesLost = errors.New("files of the running node were deleted or replaced")
 
-// Check returns [ErrFilesLost], a [*CorruptionError] from the first read of a damaged table file on, which no repair
-// removes and no compaction passes, or another error while background work fails. It blocks while the disk does.
+// Check looks for trouble that no read or write has to report. It returns
+//
+//   - [ErrFilesLost];
+//   - a [*CorruptionError], from the first read of a damaged table file on. A repair does not remove such a file, and
+//     compactions cannot pass it;
+//   - another error while background work fails.
+//
+// Check blocks while the disk does.
 func (s *Store) Check() (err error) {
 	defer recoverTo(&err, OpCheckFiles) // the store may be closed while the disk blocks
 	return cmp.Or(s.checkFiles(), s.background.check(s.opts.FS))
@@ -42,13 +48,15 @@ func (s *Store) checkFiles() error {
 		missing[journalName] = true
 	}
 	needed := s.neededFiles() // Pebble may have removed some meanwhile
-	if maps.DeleteFunc(missing, func(name string, _ bool) bool { return !needed[name] }); len(missing) > 0 {
+	maps.DeleteFunc(missing, func(name string, _ bool) bool { return !needed[name] })
+	if len(missing) > 0 {
 		return fmt.Errorf("%w: %.100s", ErrFilesLost, strings.Join(slices.Sorted(maps.Keys(missing)), ", "))
 	}
 	return nil
 }
 
-const manifestMarker = "marker.manifest" // begins the name of the file that points to Pebble's manifest
+// manifestMarker begins the name of the file that points to Pebble's manifest.
+const manifestMarker = "marker.manifest"
 
 // neededFiles returns the names of the files without which the store would not open again.
 func (s *Store) neededFiles() map[string]bool {
@@ -57,7 +65,10 @@ func (s *Store) neededFiles() map[string]bool {
 	for _, table := range slices.Concat(levels...) {
 		names[tableName(table)] = true
 	}
-	s.background.locked(func() { names[s.background.log], names[s.background.manifest] = true, true })
+	s.background.mu.Lock()
+	defer s.background.mu.Unlock()
+	names[s.background.log] = true
+	names[s.background.manifest] = true
 	return names
 }
 

@@ -132,7 +132,8 @@ func (s *Store) saveState(ctx context.Context, m *merkle.Map, height block.Heigh
 	size := 0
 	put := func(key, value []byte) error {
 		w.set = append(w.set, pair{key, value})
-		if size += len(key) + len(value); size < s.pieceBytes {
+		size += len(key) + len(value)
+		if size < s.pieceBytes {
 			return nil
 		}
 		full := w

@@ -46,7 +46,8 @@ type CorruptionError struct {
 
 // Error returns the operation, the height and the description.
 func (e *CorruptionError) Error() string {
-	text, _, _ := strings.Cut(fmt.Sprint(e.Err), "\n<corruption detail carrier>") // Pebble's, without content
+	// Pebble appends a marker without content to some of its errors. Operators need not see it.
+	text, _, _ := strings.Cut(fmt.Sprint(e.Err), "\n<corruption detail carrier>")
 	return fmt.Sprintf("%s (height %d): corrupt: %s", e.Op, e.Height, text)
 }
 

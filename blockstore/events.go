@@ -88,7 +88,8 @@ func (s *Store) PrependEvents(below block.Height, e *block.Events) error {
 	w, complete := &backgroundWrite{}, block.Height(0)
 	if e != nil {
 		invariant(e.Height < below, "events of block %d are older than %d", e.Height, below)
-		if complete = s.ReceiptBase(); e.Height >= complete {
+		complete = s.ReceiptBase()
+		if e.Height >= complete {
 			complete = e.Height
 			w.set = append(w.set, pair{heightKey(spaceEvents, e.Height), e.Encode()})
 		}

@@ -17,8 +17,8 @@ const memTableBytes = 32 << 20
 
 // newCache returns a block cache that holds so many bytes. Pebble subtracts its memory tables from the cache: the one
 // that it fills, and one that it flushes or keeps for reuse.
-func newCache(bytes int64, table uint64) *pebble.Cache {
-	return pebble.NewCache(bytes + 2*int64(table))
+func newCache(bytes int64, memTable uint64) *pebble.Cache {
+	return pebble.NewCache(bytes + 2*int64(memTable))
 }
 
 // pebbleOptions returns the options for a directory. Errors for which Pebble would end the process go to fatal.

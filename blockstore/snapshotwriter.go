@@ -372,7 +372,8 @@ func (sw *SnapshotWriter) listRetired(c Checkpoint) error {
 		return sw.write(&backgroundWrite{set: []pair{{key, value}}}, len(value))
 	}
 	err = sw.checkpoint.RetiredBy(next, func(id merkle.NodeID) error {
-		if ids = append(ids, id); len(ids) < chunkIDs {
+		ids = append(ids, id)
+		if len(ids) < chunkIDs {
 			return nil
 		}
 		return flush()

@@ -71,7 +71,8 @@ func (s *Store) Stats() Stats {
 	s.stats.mu.Unlock()
 	out.LogSyncs = s.wal.syncCount()
 	cache := s.db.Metrics().BlockCache
-	out.CacheHits, out.CacheMisses = uint64(cache.Hits), uint64(cache.Misses)
+	out.CacheHits = uint64(cache.Hits)
+	out.CacheMisses = uint64(cache.Misses)
 	s.mu.Lock()
 	out.Queued = len(s.queue)
 	s.mu.Unlock()

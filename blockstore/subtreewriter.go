@@ -111,7 +111,8 @@ func (p *SubtreeWriter) put(f *frame) (merkle.NodeID, error) {
 	p.next++
 	rec := merkle.AppendStored(make([]byte, 0, len(f.enc)+4*len(f.ids)), f.enc, id, f.ids)
 	p.w.set = append(p.w.set, pair{seqKey(spaceNode, uint64(id)), rec})
-	if p.size += len(rec) + 9; p.size < p.t.s.pieceBytes {
+	p.size += len(rec) + 9
+	if p.size < p.t.s.pieceBytes {
 		return id, nil
 	}
 	full, size := p.w, p.size

@@ -41,7 +41,8 @@ func (e *Events) Hash() Hash {
 	buf := append(make([]byte, 0, 2*piece), eventsDomain...)
 	buf = e.appendHead(binary.BigEndian.AppendUint64(buf, uint64(e.Height)))
 	for i := range e.List {
-		if buf = e.List[i].append(buf); len(buf) >= piece {
+		buf = e.List[i].append(buf)
+		if len(buf) >= piece {
 			d.Write(buf)
 			buf = buf[:0]
 		}

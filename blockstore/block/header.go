@@ -140,7 +140,8 @@ func (h *Header) check() error {
 func (h *Header) decode(r *reader) error {
 	switch v := r.u8(); {
 	case v == layoutWithGenesis:
-		if h.Genesis = r.hash(); r.err == nil && h.Genesis.IsZero() {
+		h.Genesis = r.hash()
+		if r.err == nil && h.Genesis.IsZero() {
 			return fmt.Errorf("header version %d without a genesis: %w", v, ErrMalformed)
 		}
 	case r.err == nil && v != layoutPlain:

@@ -95,7 +95,8 @@ func (m *Map) Get(key []byte) ([]byte, bool, error) {
 		if n.path().common(key, at) < int(n.pathLen) {
 			return nil, false, nil
 		}
-		if at += int(n.pathLen); at == end {
+		at += int(n.pathLen)
+		if at == end {
 			switch {
 			case !n.hasValue:
 				return nil, false, nil

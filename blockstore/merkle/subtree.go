@@ -91,7 +91,8 @@ func (m *Map) refAt(pos []byte) (r ref, ok bool, err error) {
 			return ref{}, false, err
 		}
 		own := n.path().nibbles()
-		if at += len(own); at >= len(pos) || !bytes.Equal(pos[at-len(own):at], own) {
+		at += len(own)
+		if at >= len(pos) || !bytes.Equal(pos[at-len(own):at], own) {
 			return ref{}, false, nil
 		}
 		r, ok = n.child(pos[at] & 0x0f)

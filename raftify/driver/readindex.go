@@ -85,7 +85,8 @@ func (r *readRounds) advance(now core.Instant, c *core.Core, s *core.Status) {
 		}
 	}
 	reads := r.waiting
-	if r.waiting = nil; !leads {
+	r.waiting = nil
+	if !leads {
 		answer(reads, ErrNotLeader)
 		return
 	}
@@ -99,7 +100,8 @@ func (r *readRounds) advance(now core.Instant, c *core.Core, s *core.Status) {
 		answer(reads, err)
 		return
 	}
-	r.inFlight, r.term = append(r.inFlight, readRound{seq, now, reads}), s.Term
+	r.inFlight = append(r.inFlight, readRound{seq, now, reads})
+	r.term = s.Term
 }
 
 // onAnswered handles the answers of a majority to round seq. They count for no read that came after that round began.
