@@ -26,7 +26,7 @@ type Backup struct {
 	// Recipient is the public key for which archives are encrypted: age1..., as `baton key backup` prints it.
 	Recipient string `json:"recipient"`
 	// Keep is the number of this node's archives that are kept.
-	Keep int `json:"keep"`
+	Keep int `json:"keep" unit:"archives"`
 }
 
 func (b *Backup) validate(p *settings.Problems) {

@@ -25,12 +25,12 @@ type Bridge struct {
 	Finality string `json:"finality"`
 	// Poll is the time between two questions for new events.
 	Poll settings.Duration `json:"poll"`
-	// Rank is the order in which submitters send a payment: one of rank N waits N times Patience.
-	Rank int `json:"rank"`
+	// Rank is the order in which submitters send a payment: one of rank N waits N times its patience.
+	Rank int `json:"rank" unit:"rank"`
 	// Patience is the time after which a payment that is in no external block is sent again, with a higher fee.
 	Patience settings.Duration `json:"patience"`
 	// MaxFeeGwei is the highest fee for a unit of gas that a submitter pays.
-	MaxFeeGwei int `json:"max_fee_gwei"`
+	MaxFeeGwei int `json:"max_fee_gwei" unit:"gwei"`
 }
 
 // The defaults of a [Bridge].

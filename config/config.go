@@ -14,16 +14,18 @@ import (
 // Config is the config.json of one node. Make one with [DefaultConfig] or [Program.Load]. It is a plain value; copies
 // share its slices.
 type Config struct {
-	// ID is the id of the node in the cluster. It must be in Peer.Peers.
+	// ID is the id of the node in the cluster. It must be in peer.peers.
 	ID string `json:"id"`
-	// Roles are the roles of the node, see [RoleProcessor] and the others.
+	// Roles are the roles of the node: processor, api, indexer, listener, approver or submitter. A node without the
+	// role processor is a replica.
 	Roles []string `json:"roles"`
 	// Upstream are the URLs of the APIs of processors. Only a node without the role processor has them.
 	Upstream []string `json:"upstream"`
 	// DataDir is the directory of the chain. It may be a mount point. If it is deleted, the node joins the cluster as a
 	// new node.
 	DataDir string `json:"data_dir"`
-	// StateDir is the directory of the marker of PROTOCOL.md R26. The default is the directory of config.json.
+	// StateDir is the directory of the files that must outlive data_dir, such as the marker that detects stale data
+	// (PROTOCOL.md R26). Empty means the directory of config.json.
 	StateDir string `json:"state_dir"`
 	// GenesisFile is the path of genesis.json.
 	GenesisFile string `json:"genesis_file"`
@@ -31,7 +33,7 @@ type Config struct {
 	Keys Keys `json:"keys"`
 	// Raftify configures the leader election. It has the keys of a raftify.json.
 	Raftify Raftify `json:"raftify"`
-	// Lead is "last" on a small or far machine: it votes, and leads only while no healthy node can. The default is
+	// Lead is "last" on a small or far machine: it votes, and leads only while no healthy node can. Otherwise it is
 	// "any".
 	Lead string `json:"lead"`
 	// Peer configures the connections between members.
@@ -50,15 +52,17 @@ type Config struct {
 	Scrub settings.Scrub `json:"scrub"`
 	// Sync configures how the node fetches data from others and serves it.
 	Sync settings.Sync `json:"sync"`
-	// ObjectStore is the store for the s3:// URLs of exports and backups. The node itself does not use it.
-	ObjectStore ObjectStore `json:"object_store"`
+	// ObjectStore is the store for the s3:// URLs of exports and backups. It has the S3 API, and missing values come
+	// from the standard AWS environment. The node itself does not use it.
+	ObjectStore ObjectStore `json:"object_store" reload:"yes"`
 	// Backup configures `baton backup`.
-	Backup Backup `json:"backup"`
-	// Timing overrides the durations that follow from Raftify.Performance.
+	Backup Backup `json:"backup" reload:"yes"`
+	// Timing overrides the durations that follow from raftify.performance. It must be the same on all nodes.
 	Timing Timing `json:"timing"`
 	// Upgrade configures the switch to another version of the application.
 	Upgrade Upgrade `json:"upgrade"`
-	// App is for the application's work beside the chain, see [node.Worker]. It has no effect on the chain.
+	// App is for the application's work beside the chain (node.Worker). The application defines its keys. It has no
+	// effect on the chain.
 	App Section `json:"app"`
 	// Bridges configures how listeners, approvers and submitters reach the external chains.
 	Bridges []Bridge `json:"bridges"`
@@ -104,41 +108,47 @@ type Keys struct {
 	// Bridge is the file of the key with which processors sign payments of the bridges. All processors have the same
 	// one. It is not used on a chain without bridges.
 	Bridge string `json:"bridge"`
-	// Listener, Approver and Submitter are the files of the keys for these roles.
-	Listener  string `json:"listener"`
-	Approver  string `json:"approver"`
+	// Listener is the file of the key for the role listener.
+	Listener string `json:"listener"`
+	// Approver is the file of the key for the role approver.
+	Approver string `json:"approver"`
+	// Submitter is the file of the key for the role submitter.
 	Submitter string `json:"submitter"`
 	// Token is the file of the bearer token that the node sends to upstream, sync.sources and api.indexers. It may be
 	// empty.
 	Token string `json:"token"`
-	// Passphrase is the source of the passphrase for encrypted key files, including the gossip key's.
+	// Passphrase is the source of the passphrase for encrypted key files, including the gossip key's: file:PATH,
+	// env:NAME or credential:NAME.
 	Passphrase Passphrase `json:"passphrase"`
 }
 
 // Raftify is the raftify section, with the keys of a raftify.json.
 type Raftify struct {
-	// ID is the id in the election. It must be empty or equal to [Config.ID].
+	// ID is the id in the election. It must be empty or equal to the node's id.
 	ID string `json:"id"`
 	// MaxNodes is the largest number of nodes that the cluster may have.
-	MaxNodes int `json:"max_nodes"`
+	MaxNodes int `json:"max_nodes" unit:"nodes"`
 	// Expect is the number of nodes that form the cluster: those with the smallest ids. It must be more than half of
-	// PeerList.
-	Expect int `json:"expect"`
+	// raftify.peer_list.
+	Expect int `json:"expect" unit:"nodes"`
 	// Encrypt is the gossip key in hex (16, 24 or 32 bytes), or file:PATH of a file that has it. During a change of the
-	// key it has several keys, separated by commas or newlines: the first encrypts, and the others are accepted.
-	Encrypt string `json:"encrypt"`
+	// key it has several keys, separated by commas or newlines: the first encrypts, and the others are accepted. A
+	// reload replaces the keys, but switching encryption on or off needs a restart.
+	Encrypt string `json:"encrypt" reload:"yes"`
 	// Performance multiplies the durations of the election. 1 is the fastest.
-	Performance int `json:"performance"`
+	Performance int `json:"performance" unit:"factor"`
 	// LogLevel is the lowest level that the election logs: DEBUG, INFO, WARN or ERR.
 	LogLevel string `json:"log_level"`
 	// BindAddr is the gossip address to listen on, without a port.
 	BindAddr string `json:"bind_addr"`
 	// BindPort is the TCP and UDP port of gossip.
-	BindPort int `json:"bind_port"`
-	// AdvertiseAddr is the gossip address for the other nodes, with or without a port. The default is BindAddr.
+	BindPort int `json:"bind_port" unit:"port"`
+	// AdvertiseAddr is the gossip address for the other nodes, with or without a port. Empty means
+	// raftify.bind_addr.
 	AdvertiseAddr string `json:"advertise_addr"`
-	// PeerList has the gossip addresses of all nodes with their ports, in the order of Peer.Peers.
-	PeerList []string `json:"peer_list"`
+	// PeerList has the gossip addresses of all nodes with their ports, in the order of peer.peers. A reload applies
+	// only new addresses of other nodes.
+	PeerList []string `json:"peer_list" reload:"yes"`
 	// KickAfter is how long a voter must be silent before it may be demoted. "0" and "off" mean never.
 	KickAfter settings.Duration `json:"kick_after"`
 }
@@ -147,10 +157,10 @@ type Raftify struct {
 type PeerLink struct {
 	// Listen is the address and port to listen on.
 	Listen string `json:"listen"`
-	// Advertise is the address for the other nodes. The default is the node's entry in Peers.
+	// Advertise is the address for the other nodes. Empty means the node's entry in peer.peers.
 	Advertise string `json:"advertise"`
-	// Peers has all nodes of the cluster, including this one.
-	Peers []Peer `json:"peers"`
+	// Peers has all nodes of the cluster, including this one. A reload applies only new addresses of other nodes.
+	Peers []Peer `json:"peers" reload:"yes"`
 }
 
 // Peer is one node of the cluster.
@@ -166,7 +176,7 @@ type Peer struct {
 // Log is the log section.
 type Log struct {
 	// Level is the lowest level that is logged: trace, debug, info, warn or error.
-	Level string `json:"level"`
+	Level string `json:"level" reload:"yes"`
 	// Format is console or json.
 	Format string `json:"format"`
 }
@@ -181,7 +191,7 @@ const (
 type Upgrade struct {
 	// To is the version of the application that the leader proposes by itself, if the chain does not run it. It may be
 	// empty.
-	To string `json:"to"`
+	To string `json:"to" reload:"yes"`
 }
 
 // ObjectStore is the object_store section: a store with the S3 API. Missing values come from the standard AWS
@@ -193,7 +203,8 @@ type ObjectStore struct {
 	Region string `json:"region"`
 	// AccessKey is the id of the access key.
 	AccessKey string `json:"access_key"`
-	// SecretKey is file:PATH of a file whose first line is the secret of AccessKey. Only its owner may read the file.
+	// SecretKey is file:PATH of a file whose first line is the secret of the access key. Only its owner may read the
+	// file.
 	SecretKey string `json:"secret_key"`
 	// CAFile is a PEM file with the certificate authorities for the store. The default is those of the system.
 	CAFile string `json:"ca_file"`
@@ -202,10 +213,11 @@ type ObjectStore struct {
 // Timing is the timing section, which must be the same on all nodes. 0 means the value that follows from
 // raftify.performance.
 type Timing struct {
-	// Heartbeat is the interval of the leader's heartbeats.
+	// Heartbeat is the interval of the leader's heartbeats. "0s" means the value that follows from
+	// raftify.performance.
 	Heartbeat settings.Duration `json:"heartbeat"`
 	// ElectionTimeout is the shortest time without a leader before a node campaigns. The duration of leases follows
-	// from it.
+	// from it. "0s" means the value that follows from raftify.performance.
 	ElectionTimeout settings.Duration `json:"election_timeout"`
 }
 

@@ -211,13 +211,13 @@ func TestParseRefuses(t *testing.T) {
 		{"api.listen", nil, ""},
 		{"log.level", "loud", "log.level is"},
 		{"log.format", "xml", "log.format is"},
-		{"limits.body_bytes", 2 << 20, "limits.body_bytes is"},
-		{"limits.mempool_txs", 0, "limits.mempool_txs is 0"},
+		{"limits.body_bytes", 1 << 20, "limits.body_bytes: unknown key"},
+		{"limits.open_requests", 0, "limits.open_requests is 0"},
 		{"limits.connections", -5, "limits.connections is -5"},
 		{"limits.state_cache_bytes", 1000, "limits.state_cache_bytes is 1000"},
 		{"state.keep", 0, "state.keep is 0"},
 		{"state.archive", 1, "state.archive"},
-		{"state.checkpoint_bytes", 5, "state.checkpoint_bytes is 5"},
+		{"state.checkpoint_blocks", 0, "state.checkpoint_blocks is 0"},
 		{"retention.blocks", 10, "retention.blocks is 10: want 1000"},
 		{"retention.receipts", "23h", "at least 24h"},
 		{"api.hosts", []any{"node1.example.com", "10.0.0.1"}, ""},
@@ -322,7 +322,7 @@ func TestValidateJoinsAllProblems(t *testing.T) {
 	err := cfg.Validate()
 	for _, field := range []string{
 		"id", "roles", "data_dir", "genesis_file", "keys.node", "raftify.expect",
-		"peer.listen", "api.listen", "log.level", "limits.peer_queue",
+		"peer.listen", "api.listen", "log.level", "limits.connections",
 	} {
 		if !strings.Contains(err.Error(), field+" is") {
 			t.Errorf("nothing about %s in %v", field, err)
@@ -348,7 +348,7 @@ func TestEnvironmentOverrides(t *testing.T) {
 		"BATON_RAFTIFY_PEER_LIST":  "127.0.0.1:7000, 127.0.0.1:7010",
 		"BATON_RAFTIFY_EXPECT":     "2",
 		"BATON_LOG_LEVEL":          "",
-		"BATON_LIMITS_MEMPOOL_TXS": "9",
+		"BATON_LIMITS_OPEN_READS":  "9",
 		"BATON_PEER_PEERS": `[{"id":"node1","addr":"127.0.0.1:7001","public_key":"` + strings.Repeat("01", 32) + `"},
 			{"id":"node2","addr":"127.0.0.1:7011","public_key":"` + strings.Repeat("02", 32) + `"}]`,
 		"BATON_SERVICE_HOST": "made up by a container platform",
@@ -359,7 +359,7 @@ func TestEnvironmentOverrides(t *testing.T) {
 	}
 	if cfg.ID != "node2" || cfg.Raftify.BindPort != 7010 || cfg.API.Listen != ":8080" || cfg.API.Page ||
 		cfg.Log.Level != "info" ||
-		cfg.Raftify.KickAfter.Std() != time.Hour || cfg.Limits.MempoolTxs != 9 || len(cfg.Peer.Peers) != 2 ||
+		cfg.Raftify.KickAfter.Std() != time.Hour || cfg.Limits.OpenReads != 9 || len(cfg.Peer.Peers) != 2 ||
 		!reflect.DeepEqual(cfg.Raftify.PeerList, []string{"127.0.0.1:7000", "127.0.0.1:7010"}) {
 		t.Errorf("config = %+v", cfg)
 	}

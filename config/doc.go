@@ -9,6 +9,12 @@
 // [Program.Open] reads all files of one node and checks them against each other. `baton run` and `baton config check`
 // both use it. [Config.Encode] is the one form in which a config.json is written, and [Program.Edit] changes a file.
 //
+// # The reference page
+//
+// node/docs/CONFIG.md is generated from the fields of [Config] and its sections: `go test ./config -update`. So the
+// comment of a field is for operators. It begins with the name of the field, and names other settings by their keys. A
+// number has the tag `unit`. The tag `reload` is explained at [Reloadable].
+//
 // # Validation
 //
 // Package strictjson rejects unknown and duplicate keys, wrong types and null. [Config.Validate] joins all problems,

@@ -127,6 +127,30 @@ func (c *Config) Values() map[string]string {
 	return values
 }
 
+// Reloadable returns the sorted keys of [Config.Values] whose changes a reload applies: those whose field or section
+// has the tag `reload:"yes"`. A change of another key needs a restart.
+func Reloadable() []string {
+	var keys []string
+	var add func(prefix string, section reflect.Type, whole bool)
+	add = func(prefix string, section reflect.Type, whole bool) {
+		for f := range section.Fields() {
+			if !strictjson.HasKey(f) {
+				continue
+			}
+			key := prefix + strictjson.KeyOf(f)
+			reloads := whole || f.Tag.Get("reload") == "yes"
+			if f.Type.Kind() == reflect.Struct {
+				add(key+".", f.Type, reloads)
+			} else if reloads {
+				keys = append(keys, key)
+			}
+		}
+	}
+	add("", reflect.TypeFor[Config](), false)
+	slices.Sort(keys)
+	return keys
+}
+
 // ErrUnknownKey is returned when a config has no key of that name.
 var ErrUnknownKey = errors.New("unknown key")
 

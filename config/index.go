@@ -31,9 +31,10 @@ type Webhook struct {
 	URL string `json:"url"`
 	// Secret is file:PATH of a file whose first line signs the requests: whsec_ and base64, or any other text.
 	Secret string `json:"secret"`
-	// Account and Types select events, as in GET /v1/events. Empty ones select all.
-	Account string   `json:"account"`
-	Types   []string `json:"types,omitempty"`
+	// Account selects the events that concern one account, as in GET /v1/events. Empty selects all.
+	Account string `json:"account"`
+	// Types selects the events of these types. An empty list selects all.
+	Types []string `json:"types,omitempty"`
 }
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// maxListBytes is the largest body of a list. Nodes accept it unless limits.body_bytes is lowered.
+// maxListBytes is the largest body of a list. It is also the largest body that nodes accept.
 const maxListBytes = block.MaxPayloadBytes
 
 // Submit sends tx until it is final or rejected. It returns the receipt or an [*APIError]: malformed, wrong_chain,

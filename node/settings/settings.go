@@ -2,7 +2,8 @@
 // with its keys, its defaults and its bounds. Package config fills the structs from the file, and the parts of a node
 // read the same structs.
 //
-// Fields with the tag `json:"-"` have no key: only a program that embeds a node can change them.
+// Fields with the tag `json:"-"` have no key: only a program that embeds a node can change them. The comments and tags
+// of the other fields are the source of node/docs/CONFIG.md, as package config describes.
 package settings
 
 import (
@@ -102,23 +103,25 @@ const (
 
 // API is the api section.
 type API struct {
-	// Listen is the address and port of the HTTP API. A program may use port 0 for a free port.
+	// Listen is the address and port of the HTTP API. An embedding program may use port 0 for a free port.
 	Listen string `json:"listen"`
-	// Page enables the status page at / of that address.
+	// Page enables the status page at / of api.listen.
 	Page bool `json:"page"`
 	// RequireGenesis rejects transactions that do not name the genesis block, because they would also be valid on other
 	// chains with the same id. It should be the same on all nodes: any node without it accepts such transactions.
 	RequireGenesis bool `json:"require_genesis"`
-	// TLSCert and TLSKey are the PEM files of the certificate chain and its key. Without them the API uses plain HTTP.
-	TLSCert string `json:"tls_cert"`
-	TLSKey  string `json:"tls_key"`
+	// TLSCert is the PEM file of the certificate chain. Without it the API uses plain HTTP. A reload replaces the
+	// certificate, but switching TLS on or off needs a restart.
+	TLSCert string `json:"tls_cert" reload:"yes"`
+	// TLSKey is the PEM file of the certificate's private key.
+	TLSKey string `json:"tls_key" reload:"yes"`
 	// Auth is the file of the bearer tokens that clients need, here and at sync.listen. Without it nobody needs one.
-	Auth string `json:"auth"`
+	Auth string `json:"auth" reload:"yes"`
 	// RateLimit is how many requests a second one client may make; 0 means no limit. Further requests are
 	// answered 429. Each transaction of a list counts. Health checks, metrics and the files of the page do not.
-	RateLimit int `json:"rate_limit"`
-	// RateBurst is how many requests a client may make at once after a pause. 0 means RateLimit.
-	RateBurst int `json:"rate_burst"`
+	RateLimit int `json:"rate_limit" unit:"requests a second" reload:"yes"`
+	// RateBurst is how many requests a client may make at once after a pause. 0 means api.rate_limit.
+	RateBurst int `json:"rate_burst" unit:"requests" reload:"yes"`
 	// Hosts are additional host names, without ports, that requests to a loopback address may carry in their Host
 	// header. Loopback addresses and localhost are always accepted. Other names are answered 421.
 	Hosts []string `json:"hosts"`
@@ -195,44 +198,42 @@ func (a *API) Check(p *Problems) {
 
 // Limits is the limits section. All values except ChainBytes must be at least 1, and caches at least 1 MiB.
 type Limits struct {
-	// BodyBytes is the largest request body in bytes. Larger ones are answered 413.
-	BodyBytes int `json:"body_bytes"`
 	// Connections bounds the open API connections. When this limit or one of the next three is reached, the client
 	// that holds the most gives way to one that holds less, or is itself answered 429.
-	Connections int `json:"connections"`
+	Connections int `json:"connections" unit:"connections"`
 	// OpenRequests bounds the transactions that clients wait for.
-	OpenRequests int `json:"open_requests"`
+	OpenRequests int `json:"open_requests" unit:"transactions"`
 	// OpenReads bounds the other running requests.
-	OpenReads int `json:"open_reads"`
+	OpenReads int `json:"open_reads" unit:"requests"`
 	// EventStreams bounds the open /v1/events streams.
-	EventStreams int `json:"event_streams"`
-	// MempoolTxs bounds the transactions that wait to be proposed.
-	MempoolTxs int `json:"mempool_txs"`
-	// MempoolBytes bounds the size of the transactions that wait to be proposed.
-	MempoolBytes int `json:"mempool_bytes"`
-	// BlockTxs is the largest number of transactions in a block.
-	BlockTxs int `json:"block_txs"`
-	// BlockBytes is the largest size of the transactions in a block.
-	BlockBytes int `json:"block_bytes"`
+	EventStreams int `json:"event_streams" unit:"streams"`
 	// BlockWork is the time after which the leader executes no further transaction for a block. Rejected ones count,
 	// too. A client that keeps the leader busy delays the others by a few times as much.
 	BlockWork Duration `json:"block_work"`
-	// ChainBytes bounds the average growth of the chain in bytes a second, and ChainBurst the growth at once after a
-	// pause. Near the limit, transactions are answered 429, large ones first. ChainBytes 0 means no limit. See
-	// the Limiter of node/internal/execution/mempool.
-	ChainBytes int `json:"chain_bytes"`
-	ChainBurst int `json:"chain_burst"`
-	// PeerQueue bounds the messages that wait to be sent to one peer.
-	PeerQueue int `json:"peer_queue"`
-	// FreeBytes is the free space that the disk of DataDir should have. With less, the node transfers leadership. With
+	// ChainBytes bounds the average growth of the chain; 0 means no limit. Near the limit, transactions are answered
+	// 429, large ones first.
+	ChainBytes int `json:"chain_bytes" unit:"bytes a second" reload:"yes"`
+	// ChainBurst bounds how much the chain may grow at once after a pause, in addition to limits.chain_bytes.
+	ChainBurst int `json:"chain_burst" unit:"bytes" reload:"yes"`
+	// FreeBytes is the free space that the disk of data_dir should have. With less, the node transfers leadership. With
 	// less than a quarter of it, a leader answers new transactions with 507 (PROTOCOL R24).
-	FreeBytes int `json:"free_bytes"`
+	FreeBytes int `json:"free_bytes" unit:"bytes"`
 	// StoreCacheBytes is the memory for recent blocks and for the cache of the database.
-	StoreCacheBytes int `json:"store_cache_bytes"`
+	StoreCacheBytes int `json:"store_cache_bytes" unit:"bytes"`
 	// StateCacheBytes is the memory for state nodes that are also on the disk. New state since the last checkpoint is
-	// not included; see State.CheckpointBytes.
-	StateCacheBytes int `json:"state_cache_bytes"`
+	// not included.
+	StateCacheBytes int `json:"state_cache_bytes" unit:"bytes"`
 
+	// BodyBytes is the largest request body in bytes. Larger ones are answered 413.
+	BodyBytes int `json:"-"`
+	// MempoolTxs bounds the transactions that wait to be proposed, and MempoolBytes their size.
+	MempoolTxs   int `json:"-"`
+	MempoolBytes int `json:"-"`
+	// BlockTxs is the largest number of transactions in a block, and BlockBytes their largest size.
+	BlockTxs   int `json:"-"`
+	BlockBytes int `json:"-"`
+	// PeerQueue bounds the messages that wait to be sent to one peer.
+	PeerQueue int `json:"-"`
 	// HeldBytes bounds the memory for received bodies and for answers that are being sent.
 	HeldBytes int `json:"-"`
 	// HeaderBytes bounds the header of a request.
@@ -251,26 +252,26 @@ type Limits struct {
 
 // Check adds the problems of the section to p.
 func (l *Limits) Check(p *Problems) {
-	p.InRange("limits.body_bytes", l.BodyBytes, 1024, maxBodyBytes)
+	p.InRange("Limits.BodyBytes", l.BodyBytes, 1024, maxBodyBytes)
 	p.InRange("limits.connections", l.Connections, 1, maxQueue)
 	p.InRange("limits.open_requests", l.OpenRequests, 1, maxQueue)
 	p.InRange("limits.open_reads", l.OpenReads, 1, maxQueue)
 	p.InRange("limits.event_streams", l.EventStreams, 1, maxQueue)
-	p.InRange("limits.mempool_txs", l.MempoolTxs, 1, maxQueue)
-	p.InRange("limits.mempool_bytes", l.MempoolBytes, maxBodyBytes, 1<<31-1)
-	p.InRange("limits.block_txs", l.BlockTxs, 1, block.MaxTxs)
-	p.InRange("limits.block_bytes", l.BlockBytes, maxBodyBytes, maxBlockBytes)
+	p.InRange("Limits.MempoolTxs", l.MempoolTxs, 1, maxQueue)
+	p.InRange("Limits.MempoolBytes", l.MempoolBytes, maxBodyBytes, 1<<31-1)
+	p.InRange("Limits.BlockTxs", l.BlockTxs, 1, block.MaxTxs)
+	p.InRange("Limits.BlockBytes", l.BlockBytes, maxBodyBytes, maxBlockBytes)
 	if l.BlockWork.Std() < time.Millisecond || l.BlockWork.Std() > maxBlockWork {
 		p.Add("limits.block_work", l.BlockWork.Std(), "1ms to %v", maxBlockWork)
 	}
 	p.InRange("limits.chain_bytes", l.ChainBytes, 0, 1<<40)
 	p.InRange("limits.chain_burst", l.ChainBurst, 2*maxBlockBytes, 1<<50)
-	p.InRange("limits.peer_queue", l.PeerQueue, 16, maxQueue)
+	p.InRange("Limits.PeerQueue", l.PeerQueue, 16, maxQueue)
 	p.InRange("limits.free_bytes", l.FreeBytes, 1, 1<<50)
 	p.InRange("limits.store_cache_bytes", l.StoreCacheBytes, minCacheBytes, maxCacheBytes)
 	p.InRange("limits.state_cache_bytes", l.StateCacheBytes, minCacheBytes, maxCacheBytes)
 	if l.BodyBytes > l.BlockBytes && l.BlockBytes >= maxBodyBytes {
-		p.Add("limits.body_bytes", l.BodyBytes, "at most limits.block_bytes (%d)", l.BlockBytes)
+		p.Add("Limits.BodyBytes", l.BodyBytes, "at most Limits.BlockBytes (%d)", l.BlockBytes)
 	}
 	p.InRange("Limits.HeldBytes", l.HeldBytes, min(l.BodyBytes, maxBodyBytes), math.MaxInt)
 	positive(p, "Limits.HeaderBytes", l.HeaderBytes)

@@ -27,17 +27,17 @@ func TestMode(t *testing.T) {
 // Each wrong value is one problem, which names its field.
 func TestValidate(t *testing.T) {
 	for want, change := range map[string]func(*Sections){
-		"sync.pin.hash":          func(s *Sections) { s.Sync.Pin.Height = 3 },
-		"sync.pin.height":        func(s *Sections) { s.Sync.Pin.Hash = "03" },
-		"sync.rate is 1":         func(s *Sections) { s.Sync.Rate = 1 },
-		"sync.rate is -1":        func(s *Sections) { s.Sync.Rate = -1 },
-		"sync.sources[0]":        func(s *Sections) { s.Sync.Sources = []string{"host:7"} },
-		"scrub.interval":         func(s *Sections) { s.Scrub.Interval = -1 },
-		"scrub.bytes_per_second": func(s *Sections) { s.Scrub.BytesPerSecond = 0 },
-		"limits.mempool_txs":     func(s *Sections) { s.Limits.MempoolTxs = 0 },
-		"limits.body_bytes":      func(s *Sections) { s.Limits.BodyBytes = 1 },
-		"Limits.AheadTxs":        func(s *Sections) { s.Limits.AheadTxs = 0 },
-		"Limits.AheadWait":       func(s *Sections) { s.Limits.AheadWait = 0 },
+		"sync.pin.hash":        func(s *Sections) { s.Sync.Pin.Height = 3 },
+		"sync.pin.height":      func(s *Sections) { s.Sync.Pin.Hash = "03" },
+		"sync.rate is 1":       func(s *Sections) { s.Sync.Rate = 1 },
+		"sync.rate is -1":      func(s *Sections) { s.Sync.Rate = -1 },
+		"sync.sources[0]":      func(s *Sections) { s.Sync.Sources = []string{"host:7"} },
+		"scrub.interval":       func(s *Sections) { s.Scrub.Interval = -1 },
+		"Scrub.BytesPerSecond": func(s *Sections) { s.Scrub.BytesPerSecond = 0 },
+		"Limits.MempoolTxs":    func(s *Sections) { s.Limits.MempoolTxs = 0 },
+		"Limits.BodyBytes":     func(s *Sections) { s.Limits.BodyBytes = 1 },
+		"Limits.AheadTxs":      func(s *Sections) { s.Limits.AheadTxs = 0 },
+		"Limits.AheadWait":     func(s *Sections) { s.Limits.AheadWait = 0 },
 	} {
 		s := Default()
 		change(&s)

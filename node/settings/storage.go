@@ -17,22 +17,22 @@ import (
 // State is the state section.
 type State struct {
 	// Keep is the number of stored states that remain readable. Older ones are deleted.
-	Keep int `json:"keep"`
+	Keep int `json:"keep" unit:"states"`
 	// Archive keeps all stored states.
 	Archive bool `json:"archive"`
 	// CheckpointBlocks is the number of blocks after which the state is stored. A restart applies the results of at
 	// most so many blocks, and of those that came while the state was written.
-	CheckpointBlocks int `json:"checkpoint_blocks"`
+	CheckpointBlocks int `json:"checkpoint_blocks" unit:"blocks"`
 	// CheckpointBytes is the amount of new state in memory after which the state is stored. A slow disk can make the
 	// node hold a few times as much.
-	CheckpointBytes int `json:"checkpoint_bytes"`
+	CheckpointBytes int `json:"-"`
 }
 
 // Check adds the problems of the section to p.
 func (s *State) Check(p *Problems) {
 	p.InRange("state.keep", s.Keep, 1, 1<<20)
 	p.InRange("state.checkpoint_blocks", s.CheckpointBlocks, 1, 1<<20)
-	p.InRange("state.checkpoint_bytes", s.CheckpointBytes, minCacheBytes, math.MaxInt32)
+	p.InRange("State.CheckpointBytes", s.CheckpointBytes, minCacheBytes, math.MaxInt32)
 }
 
 // MapOptions returns the options of the state's map: its cache, and when it is stored.
@@ -45,11 +45,11 @@ func (s *Sections) MapOptions() []merkle.Option {
 
 // Retention is the retention section. 0 means that everything is kept.
 type Retention struct {
-	// Blocks is the number of newest blocks that are kept, with their signatures. A node that was away for longer
-	// than all others keep them can come back only by a snapshot.
-	Blocks int `json:"blocks"`
-	// Receipts is how long the transactions of a removed block can still be looked up, at least "24h". "off" keeps all.
-	// A transaction that is submitted again after that is answered receipt_gone.
+	// Blocks is the number of newest blocks that are kept, with their signatures; 0 keeps all. A node that was away for
+	// longer than all others keep them can come back only by a snapshot.
+	Blocks int `json:"blocks" unit:"blocks"`
+	// Receipts is how long the transactions of a removed block can still be looked up, at least "24h". "0s" or "off"
+	// keeps all. A transaction that is submitted again after that is answered receipt_gone.
 	Receipts Duration `json:"receipts"`
 }
 
@@ -77,7 +77,7 @@ type Scrub struct {
 	// first one begins at most an hour after the start.
 	Interval Duration `json:"interval"`
 	// BytesPerSecond bounds how much a pass reads.
-	BytesPerSecond int `json:"bytes_per_second"`
+	BytesPerSecond int `json:"-"`
 }
 
 // Check adds the problems of the section to p.
@@ -85,7 +85,7 @@ func (s *Scrub) Check(p *Problems) {
 	if s.Interval != 0 && s.Interval < Duration(time.Second) {
 		p.Add("scrub.interval", s.Interval.Std(), "at least 1s, or off")
 	}
-	p.InRange("scrub.bytes_per_second", s.BytesPerSecond, 1024, math.MaxInt32)
+	p.InRange("Scrub.BytesPerSecond", s.BytesPerSecond, 1024, math.MaxInt32)
 }
 
 // Sync is the sync section: how the node fetches the chain from others, and how it serves its own.
@@ -97,9 +97,9 @@ type Sync struct {
 	// Listen is the address and port of a read-only listener for nodes that are no members. The default is none.
 	Listen string `json:"listen"`
 	// Rate bounds the bytes a second that the node serves to all others together; 0 means no limit. Repairs of members
-	// are not limited. The rate can change while the node runs.
-	Rate int `json:"rate"`
-	// Sources are URLs of such listeners, which the node uses in addition to the members.
+	// are not limited.
+	Rate int `json:"rate" unit:"bytes a second" reload:"yes"`
+	// Sources are URLs of the sync.listen of other nodes, which the node uses in addition to the members.
 	Sources []string `json:"sources"`
 	// PreferBlocks makes the mode "state" install a state only if others have pruned the blocks. Indexers set it.
 	PreferBlocks bool `json:"-"`
@@ -135,7 +135,7 @@ func (m Mode) From() block.Height {
 // Pin is the sync.pin section.
 type Pin struct {
 	// Height is the height of the block. 0 means that there is none.
-	Height int `json:"height"`
+	Height int `json:"height" unit:"height"`
 	// Hash is the hash of the block, 64 hex digits.
 	Hash string `json:"hash"`
 }

@@ -102,10 +102,14 @@ stage_node() {
 		program=$stage/program
 		build "$host" "$program"
 	fi
-	mkdir -p "$usr/share/man/man1" "$usr/$doc/examples"
+	mkdir -p "$usr/share/man/man1" "$usr/share/man/man5"
 	"$program" docs man --out "$usr/share/man/man1"
-	gzip -9n "$usr"/share/man/man1/*.1
-	"$program" docs config >"$usr/$doc/examples/config.json"
+	{ # the reference of the config, with the head of a manual page in place of its title
+		echo "# $name-config 5 \"$(date -d "@$SOURCE_DATE_EPOCH" '+%b %Y')\" \"$name $version\" $name"
+		printf '## Name\n\n%s-config - the keys of /etc/%s/config.json\n\n## Description\n' "$name" "$name"
+		sed '1,/^# /d' "$usr/$doc/CONFIG.md"
+	} | sed 's/^## .*/\U&/' | "$go" -C scripts/deb tool go-md2man >"$usr/share/man/man5/$name-config.5"
+	gzip -9n "$usr"/share/man/man?/*
 	for shell in bash zsh fish; do
 		"$program" completion $shell >"$stage/$shell"
 	done

@@ -71,7 +71,7 @@ func checkPackage(t *testing.T, deb, name, arch string) {
 			"share/man/man1/baton.1.gz", "share/man/man1/baton-member-add.1.gz",
 			"share/bash-completion/completions/baton", "share/zsh/vendor-completions/_baton",
 			"share/fish/vendor_completions.d/baton.fish", "share/doc/baton/TROUBLESHOOTING.md",
-			"share/doc/baton/examples/config.json", "share/baton/monitoring/alerts.yml",
+			"share/man/man5/baton-config.5.gz", "share/baton/monitoring/alerts.yml",
 			"share/baton/monitoring/grafana.json",
 		},
 		"baton-validator": {
@@ -105,7 +105,7 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 		"usr/lib/sysusers.d/shop.conf":               "/var/lib/shop",
 		"usr/lib/tmpfiles.d/shop.conf":               "/etc/shop/keys",
 		"usr/share/bash-completion/completions/shop": "shop",
-		"usr/share/doc/shop/examples/config.json":    "/var/lib/shop/data",
+		"usr/share/doc/shop/CONFIG.md":               "SHOP_API_LISTEN",
 		"DEBIAN/control":                             "Package: shop",
 		"DEBIAN/postinst":                            "/usr/lib/sysusers.d/shop.conf",
 		"usr/lib/systemd/system/shop-backup.service": "ExecStart=/usr/bin/shop backup --config /etc/shop/config.json",
@@ -124,4 +124,6 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 	}
 	mustHave(t, string(read(t, filepath.Join(dir, "DEBIAN/control"))), "Maintainer: Ann & Bob <")
 	read(t, filepath.Join(dir, "usr/share/man/man1/shop-tx-offer.1.gz"))
+	mustHave(t, output(t, "gzip", "-dc", filepath.Join(dir, "usr/share/man/man5/shop-config.5.gz")),
+		".TH shop-config 5", "limits.free_bytes", "SHOP_API_LISTEN")
 }

@@ -26,10 +26,10 @@ func newReloadCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
 		Use: "reload", Short: "Make a running node reload its config", Args: cobra.NoArgs,
-		Long: "reload applies the settings that can change while the node runs: log.level, the addresses of the\n" +
-			"peers, the gossip keys (raftify.encrypt), api.rate_limit and api.rate_burst, limits.chain_bytes\n" +
-			"and limits.chain_burst, sync.rate, upgrade.to, api.auth, and the API's certificate. It prints the\n" +
-			"changed settings and those that need a restart. An invalid config changes nothing.\n\n" +
+		Long: "reload applies the settings that can change while the node runs, and reads the files of the\n" +
+			"tokens, the gossip keys and the API's certificate again. `man 5 baton-config` marks these\n" +
+			"settings. reload prints the changed settings and those that need a restart. An invalid config\n" +
+			"changes nothing.\n\n" +
 			"SIGHUP and `systemctl reload` do the same, and only log the result.",
 		Example: "  baton reload",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -116,7 +116,7 @@ func (r *reloader) apply() (api.Reloaded, error) {
 			return none, err
 		}
 	}
-	d.take("backup.to", "backup.recipient", "backup.keep") // each backup reads the file
+	d.take("backup", "object_store") // each command that uses them reads the file
 	if d.take("api.rate_limit", "api.rate_burst") {
 		r.server.SetRateLimit(c.API.RateLimit, c.API.RateBurst)
 	}
@@ -194,10 +194,12 @@ func (r *reloader) compare(next *config.Node) *difference {
 	return d
 }
 
-// take records the keys as applied, and reports whether one of them has changed.
-func (d *difference) take(keys ...string) (changed bool) {
-	for _, key := range keys {
-		if d.open[key] {
+// take records the keys or whole sections as applied, and reports whether one of them has changed. It takes only keys
+// of [config.Reloadable], from which the reference page is made, too.
+func (d *difference) take(names ...string) (changed bool) {
+	for _, key := range config.Reloadable() {
+		section, _, _ := strings.Cut(key, ".")
+		if d.open[key] && (slices.Contains(names, key) || slices.Contains(names, section)) {
 			delete(d.open, key)
 			d.current[key] = d.next[key]
 			d.taken = append(d.taken, key)

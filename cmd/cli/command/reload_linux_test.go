@@ -2,7 +2,12 @@ package command
 
 import (
 	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
+	"errors"
 	"net/http"
 	"os"
 	"os/exec"
@@ -11,10 +16,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"filippo.io/age"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 )
 
@@ -189,6 +196,62 @@ func TestReloadPeersAndKeys(t *testing.T) {
 	clitest.MustHave(t, refused(t, "reload", "--config", conf), "gossip.key", "twice")
 	if code, log := node.wait(t); code != 0 {
 		t.Errorf("status %d, log:\n%s", code, log)
+	}
+}
+
+// A reload applies every key for which the reference page promises that.
+func TestReloadAppliesAllReloadableKeys(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	_, conf := cluster(t, "--nodes", "3", "--hosts", ownHost()+","+ownHost()+","+ownHost())
+	dir := filepath.Dir(conf)
+	writeCertificate(t, dir, "old")
+	good(t, "config", "set", "--config", conf, "api.tls_cert", "old.crt", "api.tls_key", "old.key")
+	node := start(t, conf)
+	until(t, []string{"reload", "--config", conf}, "nothing changed")
+
+	writeCertificate(t, dir, "new")
+	_, recipient := config.NewBackupKey()
+	token := good(t, "token", "issue", "--name", "a", "--scopes", "read", "--out", filepath.Join(dir, "a"))
+	for name, text := range map[string]string{"tokens": token, "keys/gossip.key": good(t, "key", "gossip")} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	good(t, "config", "set", "--config", conf, "--force",
+		"api.auth", "tokens", "api.rate_burst", "9", "api.rate_limit", "8", "api.tls_cert", "new.crt",
+		"api.tls_key", "new.key", "backup.keep", "7", "backup.recipient", recipient, "backup.to", dir,
+		"limits.chain_burst", "1000000000", "limits.chain_bytes", "6", "log.level", "warn",
+		"object_store.access_key", "a", "object_store.ca_file", "new.crt", "object_store.endpoint", "localhost",
+		"object_store.region", "b", "object_store.secret_key", "file:a", "sync.rate", "0", "upgrade.to", "next")
+	edit(t, conf, func(file map[string]any) {
+		section(file, "peer")["peers"].([]any)[1].(map[string]any)["addr"] = "127.0.0.1:1"
+		section(file, "raftify")["peer_list"].([]any)[1] = "127.0.0.1:2"
+	})
+	var done api.Reloaded
+	clitest.ReadJSON(t, good(t, "reload", "--config", conf, "--json"), &done)
+	if want := config.Reloadable(); !slices.Equal(done.Changed, want) || len(done.Restart) > 0 {
+		t.Errorf("reloaded %+v, want the changes %v", done, want)
+	}
+	if code, log := node.wait(t); code != 0 {
+		t.Errorf("status %d, log:\n%s", code, log)
+	}
+}
+
+// writeCertificate writes a new self-signed certificate to NAME.crt and NAME.key.
+func writeCertificate(t *testing.T, dir, name string) {
+	t.Helper()
+	public, private, _ := ed25519.GenerateKey(nil) // the default source of randomness never fails
+	template := &x509.Certificate{NotAfter: time.Now().AddDate(1, 0, 0)}
+	cert, certErr := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	key, keyErr := x509.MarshalPKCS8PrivateKey(private)
+	path := filepath.Join(dir, name)
+	if err := errors.Join(certErr, keyErr,
+		os.WriteFile(path+".crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), 0o600),
+		os.WriteFile(path+".key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600),
+	); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -71,8 +71,7 @@ func newRoot(p *Program) *cobra.Command {
 
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return p.useDefaultConfig(cmd) },
 	}
-	docs := flagset.Group("docs", "Write the documentation for packages of baton", newDocsManCmd(p),
-		newDocsConfigCmd(p))
+	docs := flagset.Group("docs", "Write the documentation for packages of baton", newDocsManCmd(p))
 	docs.Hidden = true
 	root.AddCommand(docs)
 	addTo(root, GroupGettingStarted, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p), newAccountCmd(p),

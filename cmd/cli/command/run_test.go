@@ -193,14 +193,12 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 	t.Setenv("BATON_TIMING_HEARTBEAT", "10ms")
 	t.Setenv("BATON_PEER_ADVERTISE", "192.0.2.2:9999")
 	t.Setenv("BATON_LIMITS_OPEN_READS", "77")
-	t.Setenv("BATON_LIMITS_BLOCK_TXS", "78")
-	t.Setenv("BATON_LIMITS_MEMPOOL_TXS", "79")
-	t.Setenv("BATON_LIMITS_PEER_QUEUE", "80")
+	t.Setenv("BATON_LIMITS_EVENT_STREAMS", "78")
+	t.Setenv("BATON_LIMITS_OPEN_REQUESTS", "79")
 	t.Setenv("BATON_LIMITS_STORE_CACHE_BYTES", "2000001")
 	t.Setenv("BATON_LIMITS_STATE_CACHE_BYTES", "2000002")
 	t.Setenv("BATON_STATE_KEEP", "81")
 	t.Setenv("BATON_STATE_CHECKPOINT_BLOCKS", "82")
-	t.Setenv("BATON_STATE_CHECKPOINT_BYTES", "2000003")
 	t.Setenv("BATON_RETENTION_BLOCKS", "2000")
 	t.Setenv("BATON_RETENTION_RECEIPTS", "30h")
 	t.Setenv("BATON_SYNC_MODE", "from:83")
@@ -239,15 +237,15 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Errorf("raftify = %+v", r)
 	}
 	if cfg.Peer.Listen != "10.0.0.2:7001" || cfg.Peer.Peers[0].Addr != "10.0.0.1:7001" ||
-		cfg.Peer.Peers[1].Addr != "192.0.2.2:9999" || cfg.Peer.QueueFrames != 80 {
+		cfg.Peer.Peers[1].Addr != "192.0.2.2:9999" || cfg.Peer.QueueFrames != cfg.Limits.PeerQueue {
 		t.Errorf("peer = %+v", cfg.Peer)
 	}
-	if cfg.API.Listen != "10.0.0.2:7002" || cfg.Limits.OpenReads != 77 || cfg.Limits.BlockTxs != 78 ||
-		cfg.Limits.MempoolTxs != 79 {
+	if cfg.API.Listen != "10.0.0.2:7002" || cfg.Limits.OpenReads != 77 || cfg.Limits.EventStreams != 78 ||
+		cfg.Limits.OpenRequests != 79 {
 		t.Errorf("api = %+v, limits = %+v", cfg.API, cfg.Limits)
 	}
 	if l := cfg.Limits; l.StoreCacheBytes != 2000001 || l.StateCacheBytes != 2000002 ||
-		cfg.State.CheckpointBlocks != 82 || cfg.State.CheckpointBytes != 2000003 {
+		cfg.State.CheckpointBlocks != 82 {
 		t.Errorf("limits = %+v", cfg.Limits)
 	}
 	if cfg.Retention != (settings.Retention{Blocks: 2000, Receipts: settings.Duration(30 * time.Hour)}) ||

@@ -201,7 +201,7 @@ type Backpressure struct {
 	// this node, which then holds back only to save its memory. Their bodies may have the same ratio to CommittedBytes.
 	Live block.Height
 	// UnwrittenBytes is how much new state may be only in memory before the finalizer waits for a checkpoint. 0 means
-	// four times state.checkpoint_bytes.
+	// four times State.CheckpointBytes.
 	UnwrittenBytes int64
 }
 

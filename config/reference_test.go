@@ -1,0 +1,211 @@
+package config
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/strictjson"
+)
+
+const referenceHead = `<!-- Generated from the fields of package config: go test ./config -update. Do not edit. -->
+
+# Configuration reference
+
+These are all keys of 'config.json'. A dot stands for a section: 'api.listen' is
+'{"api": {"listen": ...}}'. Each key is listed with its unit or type, its default, and the way in
+which a change takes effect:
+
+- *reload*: 'baton reload' applies the change to the running node.
+- *restart*: the change takes effect at the next start.
+
+'baton config get KEY' prints a value, and 'baton config set KEY VALUE' changes it. An environment
+variable overrides the file: 'BATON_API_LISTEN' is 'api.listen'. A list of objects is one value for
+both. A duration is a text such as '"150ms"' or '"24h"'. A relative path begins at the directory of
+'config.json'. An unknown key is an error.
+
+## General
+`
+
+// The reference page has every key. With -update, the test writes it again.
+func TestReference(t *testing.T) {
+	r := reference{t: t, comments: fieldComments(t, ".", "../node/settings")}
+	r.page.WriteString(strings.ReplaceAll(referenceHead, "'", "`"))
+	defaults := reflect.ValueOf(DefaultConfig())
+	var sections []reflect.StructField
+	for f := range defaults.Type().Fields() {
+		if !strictjson.HasKey(f) {
+			continue
+		}
+		if _, ok := sectionOf(defaults.FieldByIndex(f.Index)); ok {
+			sections = append(sections, f)
+		} else {
+			r.addField("", defaults, f)
+		}
+	}
+	for _, f := range sections {
+		fmt.Fprintf(&r.page, "\n## %s\n", strictjson.KeyOf(f))
+		r.addField("", defaults, f)
+	}
+	golden(t, "../node/docs/CONFIG.md", r.page.String())
+}
+
+// reference writes the reference page.
+type reference struct {
+	t        *testing.T
+	comments map[string]string // from fieldComments
+	page     strings.Builder
+}
+
+// sectionOf returns the defaults of a section, or those of an element of a list of objects. It returns false for all
+// other values.
+func sectionOf(v reflect.Value) (reflect.Value, bool) {
+	switch {
+	case v.Type() == reflect.TypeFor[[]Bridge]():
+		return reflect.ValueOf(Bridge{}.withDefaults()), true
+	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Struct:
+		return reflect.Zero(v.Type().Elem()), true
+	}
+	return v, v.Kind() == reflect.Struct
+}
+
+// addField adds the field f of the section owner, and all keys below it. prefix is the beginning of its key.
+func (r *reference) addField(prefix string, owner reflect.Value, f reflect.StructField) {
+	key := prefix + strictjson.KeyOf(f)
+	value := owner.FieldByIndex(f.Index)
+	description := r.describe(key, owner.Type(), f)
+	switch {
+	case value.Kind() == reflect.Struct && prefix == "":
+		fmt.Fprintf(&r.page, "\n%s", wrap(description, ""))
+	case value.Kind() == reflect.Struct:
+		fmt.Fprintf(&r.page, "\n- **%s** (section)\n\n%s", key, wrap(description, "    "))
+	default:
+		unit := r.unit(key, f)
+		fmt.Fprintf(&r.page, "\n- **%s** (%s; default %s; *%s*)\n\n%s", key, unit, defaultText(value, unit),
+			takesEffect(key), wrap(description, "    "))
+	}
+	section, ok := sectionOf(value)
+	if !ok {
+		return
+	}
+	if value.Kind() == reflect.Slice {
+		key += "[]"
+	}
+	for inner := range section.Type().Fields() {
+		if strictjson.HasKey(inner) {
+			r.addField(key+".", section, inner)
+		}
+	}
+}
+
+// takesEffect returns "reload" or "restart". A reload treats a list as one value. Within peer.peers it applies only
+// addresses.
+func takesEffect(key string) string {
+	if key == "peer.peers[].addr" {
+		key = "peer.peers"
+	}
+	if slices.Contains(Reloadable(), key) {
+		return "reload"
+	}
+	return "restart"
+}
+
+// goName matches links to Go names, and names of several words such as DataDir. An operator knows neither.
+var goName = regexp.MustCompile(`\[[\w.]+\]|\b[A-Z][a-z]+\.?[A-Z]\w+`)
+
+// describe returns the comment of a field, with the key in place of the field's name.
+func (r *reference) describe(key string, owner reflect.Type, f reflect.StructField) string {
+	rest, ok := strings.CutPrefix(r.comments[owner.String()+"."+f.Name], f.Name+" ")
+	if !ok {
+		r.t.Errorf("%s needs a comment that begins with %s", key, f.Name)
+	}
+	if name := goName.FindString(rest); name != "" {
+		r.t.Errorf("the comment of %s has the Go name %s: use its key", key, name)
+	}
+	return "`" + strictjson.KeyOf(f) + "` " + strings.ReplaceAll(rest, "*", `\*`)
+}
+
+// unit returns the unit of a number, and the type of other values.
+func (r *reference) unit(key string, f reflect.StructField) string {
+	switch f.Type {
+	case reflect.TypeFor[settings.Duration]():
+		return "duration"
+	case reflect.TypeFor[Section]():
+		return "object"
+	case reflect.TypeFor[[]string]():
+		return "list of texts"
+	}
+	switch f.Type.Kind() {
+	case reflect.String:
+		return "text"
+	case reflect.Bool:
+		return "true or false"
+	case reflect.Slice:
+		return "list of objects"
+	default:
+		unit := f.Tag.Get("unit")
+		if unit == "" {
+			r.t.Errorf("%s needs the tag unit", key)
+		}
+		return unit
+	}
+}
+
+// defaultText returns a value as JSON. Large numbers of bytes are also given in MiB.
+func defaultText(v reflect.Value, unit string) string {
+	text := "`" + encodeValue(v) + "`"
+	if strings.HasPrefix(unit, "bytes") && v.Int() > 0 && v.Int()%(1<<20) == 0 {
+		text += fmt.Sprintf(" = %d MiB", v.Int()>>20)
+	}
+	return text
+}
+
+// wrap breaks a text into indented lines of at most 100 columns.
+func wrap(text, indent string) string {
+	var lines []string
+	for word := range strings.FieldsSeq(text) {
+		if last := len(lines) - 1; last >= 0 && len(lines[last])+1+len(word) <= 100 {
+			lines[last] += " " + word
+		} else {
+			lines = append(lines, indent+word)
+		}
+	}
+	return strings.Join(lines, "\n") + "\n"
+}
+
+// fieldComments returns the comments of all struct fields in some packages, by names such as "settings.API.Listen".
+func fieldComments(t *testing.T, dirs ...string) map[string]string {
+	t.Helper()
+	comments := map[string]string{}
+	for _, dir := range dirs {
+		paths, _ := filepath.Glob(filepath.Join(dir, "*.go")) // the pattern is valid
+		for _, path := range paths {
+			file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ParseComments)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for node := range ast.Preorder(file) {
+				spec, ok := node.(*ast.TypeSpec)
+				if !ok {
+					continue
+				}
+				if s, ok := spec.Type.(*ast.StructType); ok {
+					for _, field := range s.Fields.List {
+						for _, name := range field.Names {
+							comments[file.Name.Name+"."+spec.Name.Name+"."+name.Name] = field.Doc.Text()
+						}
+					}
+				}
+			}
+		}
+	}
+	return comments
+}
