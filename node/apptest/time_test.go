@@ -18,11 +18,18 @@ import (
 type bank struct {
 	chain.Handlers
 	version string
+	genesis func(ctx *chain.Context) error // may be nil
 }
 
-func (bank) Name() string                                 { return "bank" }
-func (b bank) CodeVersion() string                        { return b.version }
-func (bank) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+func (bank) Name() string          { return "bank" }
+func (b bank) CodeVersion() string { return b.version }
+
+func (b bank) Genesis(ctx *chain.Context, _ *chain.Genesis) error {
+	if b.genesis == nil {
+		return nil
+	}
+	return b.genesis(ctx)
+}
 
 // open opens the savings with the numbers From to To-1.
 type open struct {
@@ -32,8 +39,6 @@ type open struct {
 
 // later schedules a faulty message, or with How "time" one at a random time.
 type later faulty
-
-type interest struct{}
 
 var savings = chain.NewMap[uint64, uint64]("savings")
 
@@ -56,10 +61,29 @@ func newBank(version string, more ...chain.Handler) bank {
 			return err
 		}),
 		chain.OnTime("faulty", executeFaulty),
-		chain.OnTime("interest", func(ctx *chain.Context, _ interest) error {
-			return ctx.Mint(Account("ann"), "gold", chain.NewAmount(1))
-		}),
 	}, more...)}
+}
+
+// interest is a message of a series. Time is the time for which it is meant.
+type interest struct {
+	Time time.Time `json:"time"`
+}
+
+// bankWithInterest returns a bank that pays at each multiple of a period, with a series as in node/docs/STATE.md.
+func bankWithInterest(period time.Duration) bank {
+	scheduleAfter := func(ctx *chain.Context, last time.Time) error {
+		next := last.Add(period)
+		_, err := ctx.At(next, interest{next})
+		return err
+	}
+	b := newBank("1", chain.OnTime("interest", func(ctx *chain.Context, m interest) error {
+		if err := ctx.Mint(Account("ann"), "gold", chain.NewAmount(1)); err != nil {
+			return err
+		}
+		return scheduleAfter(ctx, m.Time)
+	}))
+	b.genesis = func(ctx *chain.Context) error { return scheduleAfter(ctx, ctx.Time().Truncate(period)) }
+	return b
 }
 
 // movedSavings returns the migration to a Map with texts as keys.
@@ -76,7 +100,7 @@ func unchanged(n uint64) uint64 { return n }
 
 func TestClockOfAChain(t *testing.T) {
 	start := time.Date(2031, 12, 30, 23, 0, 0, 0, time.UTC)
-	c := New(t, newBank("1", chain.Every("0 0 * * *", interest{})), Options{Start: start})
+	c := New(t, bankWithInterest(24*time.Hour), Options{Start: start})
 	c.Send("ann", open{})
 	if !c.Now().Equal(start) || !c.Reader().Time().Equal(start) {
 		t.Errorf("the clock is at %v, the block at %v", c.Now(), c.Reader().Time())
@@ -174,13 +198,13 @@ func TestRunawayTimerIsNamed(t *testing.T) {
 	}
 }
 
-// Recurring work needs no client. It is executed once for each time, also for those at which no node ran.
-func TestRecurringWorkOnACluster(t *testing.T) {
+// A series needs no client. It is executed once for each time, also for those at which no node ran.
+func TestSeriesOnACluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		c := NewCluster(t, 3, newBank("1", chain.Every("* * * * *", interest{})), Options{Virtual: true})
+		c := NewCluster(t, 3, bankWithInterest(time.Minute), Options{Virtual: true})
 		start := time.Now().Truncate(time.Minute)
 		gold := func(minutes time.Duration) string {
 			t.Helper()
@@ -203,7 +227,7 @@ func TestRecurringWorkOnACluster(t *testing.T) {
 		for i := range 3 {
 			c.Start(i)
 		}
-		if got := gold(7); got != "7 in 3 blocks" {
+		if got := gold(7); got != "7 in 7 blocks" {
 			t.Errorf("gold after an outage: %s", got)
 		}
 	})
@@ -224,7 +248,16 @@ func TestUndeterministicWorkIsPostponed(t *testing.T) {
 					}
 					return ctx.Set([]byte("machine"), []byte(id))
 				}
-				cfg.Apps = []chain.App{newBank("1", chain.Every("0 * * * *", struct{}{}), chain.OnTime("local", local))}
+				app := newBank("1", chain.OnTime("local", local))
+				app.genesis = func(ctx *chain.Context) error {
+					for hour := range time.Duration(100) {
+						if _, err := ctx.At(ctx.Time().Add(hour*time.Hour), struct{}{}); err != nil {
+							return err
+						}
+					}
+					return nil
+				}
+				cfg.Apps = []chain.App{app}
 			}, Start: time.Now().Add(-100 * time.Hour)})
 			r := c.Send("ann", open{0, 1})
 			c.Same()

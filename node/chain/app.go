@@ -90,7 +90,7 @@ type Context struct {
 }
 
 // Sender returns the account that signed the transaction. In Genesis and in migrations it is zero. In a scheduled
-// message it is the Sender of the call of [Context.At], and zero for [Every].
+// message it is the Sender of the call of [Context.At].
 func (c *Context) Sender() PublicKey {
 	if c.tx == nil {
 		return PublicKey{}

@@ -84,8 +84,8 @@ func (e *Executor) Describe(s *State) Description {
 	return Describe(e.apps[0].app, e.genesis.Modules...)
 }
 
-// Fingerprints returns a short hash of the messages of each code version: their types, the names and kinds of their
-// fields, and the schedules. Two programs whose fingerprints of a version differ do not execute the same blocks.
+// Fingerprints returns a short hash of the messages of each code version: their types, and the names and kinds of
+// their fields. Two programs whose fingerprints of a version differ do not execute the same blocks.
 func (e *Executor) Fingerprints() map[string]string {
 	all := map[string]string{}
 	for _, c := range e.apps {
@@ -96,9 +96,6 @@ func (e *Executor) Fingerprints() map[string]string {
 					lines = append(lines, fmt.Sprintf("%q %v %s", x.typ, x.dueOnly, shapeOf(x.message)))
 				}
 			}
-		}
-		for _, w := range c.recurring {
-			lines = append(lines, w.recurringKey())
 		}
 		slices.Sort(lines)
 		sum := sha256.Sum256([]byte(strings.Join(lines, "\n")))

@@ -30,7 +30,7 @@
 //	assets; an escrow; payments of users       [Context] Transfer, Mint, Burn; [ModuleAccount]; [Transfers]
 //	an error with a code for programs          [Reject], [RejectForNow]
 //	a fee, a list of accounts, a pause         [Admitter]
-//	scheduled messages                         [Context.At] and [Every], with [OnTime]
+//	scheduled messages                         [Context.At] with [OnTime]
 //	another form of the state in a new version [Migrator]; for many entries [ConvertedMap], [MovedMap], [Migration]
 //	what happened, for clients                 [Context] Emit: receipts, and GET /v1/events?type=…&account=…
 //	settings in the genesis file               [Genesis.AppFields] with [ReadFields]

@@ -172,7 +172,7 @@ func (ex *execution) run(ctx *Context, w *scheduledMessage) error {
 		_, err := ex.step(&own)
 		return err
 	}
-	if err := ex.retire(*w); err != nil {
+	if err := ex.overlay.removeScheduled(w); err != nil {
 		return err
 	}
 	m, err := ex.code.decodeScheduled(w.message)
@@ -184,15 +184,6 @@ func (ex *execution) run(ctx *Context, w *scheduledMessage) error {
 	own.tx = &Tx{hash: plain.Hash(), sender: w.sender}
 	own.dueMs = w.dueMs
 	return ex.call(&own, m)
-}
-
-// retire removes a message from the queue. A recurring message enters it again.
-func (ex *execution) retire(w scheduledMessage) error {
-	if err := ex.overlay.removeScheduled(&w); err != nil || w.spec == "" {
-		return err
-	}
-	w.recurAfter(w.dueMs)
-	return ex.overlay.putScheduled(&w)
 }
 
 // recordFailure verifies that a message fails, and leaves only the event of that. It postpones the message if an
@@ -220,7 +211,7 @@ func (ex *execution) recordFailure(ctx *Context, w *scheduledMessage, reason str
 		return ex.postpone(ctx, w, reason)
 	}
 	ctx.emitOwn(EventDueFailed, w.event(reason))
-	return ex.retire(*w)
+	return ex.overlay.removeScheduled(w)
 }
 
 // postpone moves a message to a later time. Nothing is lost, and a corrected program can execute it then.

@@ -385,7 +385,7 @@ func TestClientsCannotSendScheduled(t *testing.T) {
 	if _, err := l.leader.Parse(l.user.messages(0, 0, `{"type":"note","text":"a"}`)); err == nil {
 		t.Error("a message of OnTime is accepted")
 	}
-	if types := newDiary("a", Every("* * * * *", note{})).Messages(); len(types) != 3 {
+	if types := newDiary("a").Messages(); len(types) != 3 {
 		t.Errorf("described are %+v", types)
 	}
 	l.send(plan{In: 1, Text: "a"})
@@ -418,41 +418,8 @@ func TestAtRefuses(t *testing.T) {
 	}
 }
 
-func TestEvery(t *testing.T) {
-	midnight, noon := Every("0 0 * * *", note{"due"}), Every("0 12 * * *", note{"due"})
-	l := newTimeline(t, newDiary("a", midnight, Every("30 0 * * *", note{"bad panic"})),
-		newDiary("b", noon, midnight), newDiary("c"))
-	if b, _ := l.after(0, l.tx(stop{1})); b != nil {
-		t.Error("the App stops recurring work")
-	}
-	l.after(3 * 24 * time.Hour) // as after an outage
-	l.wantNotes("03T00:00 04T00:00 05T00:00")
-	if len(l.events()) != 3 {
-		t.Errorf("events %s", l.events())
-	}
-	// Midnight passes between the last block of a version and the first of the next.
-	for i, typ := range []string{ProposeUpgrade, InitiateUpgrade, ActivateUpgrade} {
-		l.after(time.Duration(i/2)*24*time.Hour,
-			upgradeTx(t, l.leader, l.state, processor, UpgradeMessage{Type: typ, Version: "b"}))
-	}
-	l.after(12 * time.Hour)
-	l.wantNotes("03T00:00 04T00:00 05T00:00 06T00:00 06T12:00")
-	if len(l.events()) != 0 {
-		t.Errorf("work of the old version goes on: %s", l.events())
-	}
-	if fault := l.upgrade("c"); fault != nil {
-		t.Fatal(fault)
-	}
-	if _, left := l.state.NextDue(); left {
-		t.Error("work is left")
-	}
-}
-
 func TestBadDeclarationsOfWork(t *testing.T) {
 	for i, handlers := range []Handlers{
-		{Every("* * * *", note{})},
-		{Every("* * * * *", struct{}{})},
-		{Every("* * * * *", note{}), Every("* * * * *", note{})},
 		{OnTime("plan", executeNote)},
 		{OnTime(RunDue, executeNote)},
 		{Migration("a b", nil, nil, nil)},

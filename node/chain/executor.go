@@ -195,7 +195,7 @@ func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*bloc
 		return nil, nil, fmt.Errorf("genesis state: %w", err)
 	}
 	o.code = e.codeFor(g.ChainVersion)
-	if err := errors.Join(o.adoptRecurring(timeMs), o.markMigrations()); err != nil {
+	if err := o.markMigrations(); err != nil {
 		return nil, nil, fmt.Errorf("genesis state: %w", err)
 	}
 	if err := protect(o, func() error {

@@ -10,8 +10,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// Handler decodes and executes the messages of one type. Make one with [On] or [OnTime]. [Every] and [Migration] return
-// Handlers without a type, which declare schedules.
+// Handler decodes and executes the messages of one type. Make one with [On] or [OnTime]. [Migration] returns a
+// Handler without a type.
 type Handler struct {
 	typ     string
 	message reflect.Type
@@ -20,7 +20,6 @@ type Handler struct {
 	err     error // what is wrong with the Go type
 
 	dueOnly   bool // clients cannot send the type
-	recurring *recurring
 	migration *migration
 }
 

@@ -95,7 +95,6 @@ func TestFingerprints(t *testing.T) {
 	}
 	all := []string{
 		first, of(), of(On[bet]("wager", nil)), of(On[signed]("bet", nil)), of(OnTime[bet]("bet", nil)),
-		of(On[bet]("bet", nil), Every("* * * * *", bet{})),
 	}
 	if len(slices.Compact(slices.Sorted(slices.Values(all)))) != len(all) {
 		t.Errorf("different messages have the same fingerprint: %v", all)

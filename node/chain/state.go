@@ -46,7 +46,6 @@ const (
 	keyLastTimer       = timePrefix + "n"
 	keyScheduledPrefix = timePrefix + "w/" // scheduled messages by Timer
 	keyQueuePrefix     = timePrefix + "q/" // Timers by their time
-	keyRecurringPrefix = timePrefix + "e/" // the Timers of Every
 
 	keyMigration      = paramPrefix + "migration" // the migrations that have not ended
 	keyMigratedPrefix = paramPrefix + "migrated/" // the names of all that have begun

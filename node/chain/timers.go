@@ -1,11 +1,9 @@
 package chain
 
 import (
-	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -19,32 +17,11 @@ const maxWorkBytes = 8 << 10
 // Timer names a message that [Context.At] has scheduled. No number is used twice, and zero names none.
 type Timer uint64
 
-// OnTime is [On] for messages that only [Context.At] and [Every] can send. Clients cannot.
+// OnTime is [On] for messages that only [Context.At] can send. Clients cannot.
 func OnTime[M any](typ string, execute func(ctx *Context, m M) error) Handler {
 	h := On(typ, execute)
 	h.dueOnly = true
 	return h
-}
-
-// recurring holds the arguments of Every.
-type recurring struct {
-	spec    string
-	message any
-}
-
-// Every declares a message that is due again and again. Add it to the App's [Handlers], beside the Handler of the
-// message:
-//
-//	chain.OnTime("interest", payInterest), chain.Every("0 0 * * *", Interest{})
-//
-// spec is a line of crontab in UTC: minute, hour, day of the month, month and day of the week (0 is Sunday). Each is a
-// list of *, N, N-M, */STEP or N-M/STEP. [New] returns [ErrBadApp] for other texts.
-//
-// The schedule begins after the genesis, or after the switch to the first version that has it. It ends with the switch
-// to a version that lacks it. Each time is executed once, as for [Context.At], also if the cluster was down then or if
-// the time before has failed. [Context.Due] returns that time.
-func Every(spec string, message any) Handler {
-	return Handler{dueOnly: true, recurring: &recurring{spec, message}}
 }
 
 // At schedules a message, which is executed at the start of the first block whose time is t or later. On an idle chain
@@ -59,6 +36,8 @@ func Every(spec string, message any) Handler {
 //
 // A block has at most 256 scheduled messages, and the rest follows in the next blocks. Transactions of clients can come
 // before that rest: a message that depends on a deadline has to check [Context.Time], too.
+//
+// For a series, the handler of a message schedules the next one. node/docs/STATE.md has an example.
 //
 // At returns [ErrBadSchedule], and has no effect then. The App must return any other error unchanged, because it comes
 // from the store.
@@ -88,7 +67,7 @@ func (c *Context) Stop(t Timer) (bool, error) {
 	o := c.overlay
 	o.enter()
 	w, err := o.scheduled(t)
-	waits := w != nil && w.spec == "" && !w.migrates()
+	waits := w != nil && !w.migrates()
 	if waits {
 		err = o.removeScheduled(w)
 	}
@@ -140,7 +119,6 @@ type scheduledMessage struct {
 	queuedMs  int64 // later than dueMs if it was postponed
 	postponed uint8 // how often
 	sender    PublicKey
-	spec      string // of Every, otherwise ""
 	message   []byte // JSON; empty for a step of the migrations
 }
 
@@ -169,26 +147,21 @@ func (w *scheduledMessage) encode() []byte {
 	buf := binary.BigEndian.AppendUint64([]byte{workVersion}, uint64(w.dueMs))
 	buf = binary.BigEndian.AppendUint64(buf, uint64(w.queuedMs))
 	buf = append(append(buf, w.postponed), w.sender[:]...)
-	buf = append(append(buf, byte(len(w.spec))), w.spec...)
 	return append(buf, w.message...)
 }
 
 // decodeScheduled decodes the output of encode. It returns [ErrBadState] for anything else.
 func decodeScheduled(t Timer, data []byte) (*scheduledMessage, error) {
 	const head = 1 + 8 + 8 + 1 + len(PublicKey{})
-	if len(data) > head && data[0] == workVersion {
-		if spec, message, ok := codec.TakeShort(data[head:], maxSpecBytes); ok {
-			return &scheduledMessage{
-				timer: t, dueMs: int64(binary.BigEndian.Uint64(data[1:])),
-				queuedMs: int64(binary.BigEndian.Uint64(data[9:])), postponed: data[17],
-				sender: PublicKey(data[18:head]), spec: string(spec), message: message,
-			}, nil
-		}
+	if len(data) < head || data[0] != workVersion {
+		return nil, fmt.Errorf("%w: the message of timer %d", ErrBadState, t)
 	}
-	return nil, fmt.Errorf("%w: the message of timer %d", ErrBadState, t)
+	return &scheduledMessage{
+		timer: t, dueMs: int64(binary.BigEndian.Uint64(data[1:])),
+		queuedMs: int64(binary.BigEndian.Uint64(data[9:])), postponed: data[17],
+		sender: PublicKey(data[18:head]), message: data[head:],
+	}, nil
 }
-
-const maxSpecBytes = 255
 
 func scheduledKey(t Timer) []byte {
 	return binary.BigEndian.AppendUint64([]byte(keyScheduledPrefix), uint64(t))
@@ -253,61 +226,10 @@ func (o *overlay) removeScheduled(w *scheduledMessage) error {
 	return errors.Join(o.set(scheduledKey(w.timer), nil), o.set(queueKey(w.queuedMs, w.timer), nil))
 }
 
-// adoptRecurring makes the recurring messages in the state those of the code. A message that stays keeps its next time,
-// even if that has passed.
-func (o *overlay) adoptRecurring(nowMs int64) error {
-	stored := map[string]Timer{}
-	from := []byte(keyRecurringPrefix)
-	if err := o.walk(from, codec.PrefixEnd(from), func(key string, value []byte) bool {
-		stored[key] = Timer(binary.BigEndian.Uint64(value))
-		return true
-	}); err != nil {
-		return err
-	}
-	for _, w := range o.code.recurring {
-		key := w.recurringKey()
-		if _, stays := stored[key]; stays {
-			delete(stored, key)
-			continue
-		}
-		w.recurAfter(nowMs)
-		if err := o.addScheduled(&w); err != nil {
-			return err
-		}
-		if err := o.set([]byte(key), binary.BigEndian.AppendUint64(nil, uint64(w.timer))); err != nil {
-			return err
-		}
-	}
-	for _, key := range slices.Sorted(maps.Keys(stored)) {
-		w, err := o.scheduled(stored[key])
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(o.removeScheduled(w), o.set([]byte(key), nil)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (w *scheduledMessage) recurringKey() string {
-	hash := sha256.Sum256(fmt.Appendf(nil, "%s\x00%s", w.spec, w.message))
-	return keyRecurringPrefix + string(hash[:])
-}
-
-// recurAfter sets a recurring message to its first time after a time.
-func (w *scheduledMessage) recurAfter(timeMs int64) {
-	s, err := parseSchedule(w.spec)
-	invariant(err == nil, "schedule %q: %v", w.spec, err)
-	w.dueMs = s.next(timeMs)
-	w.queuedMs = w.dueMs
-	w.postponed = 0
-}
-
 // handlers returns the Handlers that an App embeds.
 func (h Handlers) handlers() Handlers { return h }
 
-// readSchedules finds the schedules that the App declares, and checks them.
+// readSchedules finds the migrations and the types of scheduled messages that the App declares, and checks them.
 func (c *appCode) readSchedules() error {
 	c.dueTypes = slices.Clone(c.types)
 	embeds, ok := c.app.(interface{ handlers() Handlers })
@@ -328,32 +250,6 @@ func (c *appCode) readSchedules() error {
 			c.dueTypes = append(c.dueTypes, h.typ)
 		}
 	}
-	for _, h := range embeds.handlers() {
-		if h.recurring != nil {
-			if err := c.addRecurring(h.recurring); err != nil {
-				return fmt.Errorf("the schedule %q: %w", h.recurring.spec, err)
-			}
-		}
-	}
-	return nil
-}
-
-func (c *appCode) addRecurring(r *recurring) error {
-	if _, err := parseSchedule(r.spec); err != nil {
-		return err
-	}
-	if len(r.spec) > maxSpecBytes {
-		return fmt.Errorf("it has more than %d bytes", maxSpecBytes)
-	}
-	text, err := c.encodeScheduled(r.message)
-	if err != nil {
-		return err
-	}
-	w := scheduledMessage{spec: r.spec, message: text}
-	if slices.ContainsFunc(c.recurring, func(o scheduledMessage) bool { return o.recurringKey() == w.recurringKey() }) {
-		return errors.New("it appears twice with one message")
-	}
-	c.recurring = append(c.recurring, w)
 	return nil
 }
 

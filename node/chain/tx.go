@@ -212,7 +212,6 @@ type appCode struct {
 	modules []moduleType
 
 	dueTypes   []string // the types that a scheduled message may have: types, and those of OnTime
-	recurring  []scheduledMessage
 	migrations []*migration
 }
 

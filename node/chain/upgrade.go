@@ -358,7 +358,7 @@ func (ex *execution) activate(ctx *Context, m *UpgradeMessage) error {
 	if err := ex.setParam(keySwitch, nil); err != nil {
 		return err
 	}
-	if err := errors.Join(ex.overlay.adoptRecurring(ex.timeMs), ex.beginMigrations()); err != nil {
+	if err := ex.beginMigrations(); err != nil {
 		return err
 	}
 	migrator, ok := ex.code.app.(Migrator)
