@@ -84,7 +84,7 @@ func (c *Chain) ownBlock(txs ...*chain.Tx) []block.Event {
 }
 
 // Upgrade switches the chain to another version of the application, and runs its Migrate. The steps of a
-// [chain.Migration] follow in Wait, one for each [chain.StepPause]. So a test can send messages between them. The chain
+// [chain.MovedMap] follow in Wait, one for each [chain.StepPause]. So a test can send messages between them. The chain
 // must have neither listeners nor approvers.
 func (c *Chain) Upgrade(next chain.App) {
 	c.t.Helper()
@@ -104,7 +104,7 @@ func (c *Chain) Upgrade(next chain.App) {
 	}
 }
 
-// Migrating reports whether a [chain.Migration] has not ended.
+// Migrating reports whether the migration of a [chain.MovedMap] has not ended.
 func (c *Chain) Migrating() bool { return c.state.Migration() != nil }
 
 // atOtherDate calls fn on 28 July 2000, at 07:07:11 UTC.

@@ -31,7 +31,7 @@
 //	an error with a code for programs          [Reject], [RejectForNow]
 //	a fee, a list of accounts, a pause         [Admitter]
 //	scheduled messages                         [Context.At] with [OnTime]
-//	another form of the state in a new version [Migrator]; for many entries [ConvertedMap], [MovedMap], [Migration]
+//	another form of the state in a new version [Migrator]; for many entries [MovedMap]
 //	what happened, for clients                 [Context] Emit: receipts, and GET /v1/events?type=…&account=…
 //	settings in the genesis file               [Genesis.AppFields] with [ReadFields]
 //	GET /v1/app/… on every node                [Queries], or any [Querier]

@@ -422,8 +422,8 @@ func TestBadDeclarationsOfWork(t *testing.T) {
 	for i, handlers := range []Handlers{
 		{OnTime("plan", executeNote)},
 		{OnTime(RunDue, executeNote)},
-		{Migration("a b", nil, nil, nil)},
-		{Migration("a", nil, nil, nil), Migration("a", nil, nil, nil)},
+		{newMigration("a b", nil, nil)},
+		{newMigration("a", nil, nil), newMigration("a", nil, nil)},
 	} {
 		if _, err := New(testGenesis(nil), newDiary(LedgerVersion, handlers...)); !errors.Is(err, ErrBadApp) {
 			t.Errorf("%d: %v", i, err)

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// Handler decodes and executes the messages of one type. Make one with [On] or [OnTime]. [Migration] returns a
+// Handler decodes and executes the messages of one type. Make one with [On] or [OnTime]. [Map.Migration] returns a
 // Handler without a type.
 type Handler struct {
 	typ     string

@@ -18,8 +18,7 @@ import (
 
 var (
 	// ErrMapChanged is returned by the methods of a [Map] whose name was used with another type of key or with other
-	// indexes, and for a stored value that does not fit the type of the values. The new version needs a [MovedMap] or a
-	// [ConvertedMap].
+	// indexes, and for a stored value that does not fit the type of the values. The new version needs a [MovedMap].
 	ErrMapChanged = errors.New("the map is stored in another form")
 	// ErrBadSpan is returned for a [Span] whose values do not fit the fields of the key, and for a cursor that no page
 	// has returned.
@@ -53,7 +52,7 @@ type Map[K, V any] struct {
 	indexes  []MapIndex[K, V]
 	form     []byte        // describes key and indexes, and is stored with the first entry
 	old      oldForm[K, V] // nil unless it is a MovedMap
-	sameKeys bool          // it is a ConvertedMap
+	sameKeys bool          // it is a MovedMap whose entries keep their keys
 }
 
 // NewMap returns the Map of a name, which keeps the indexes up to date. The name has 1 to 64 characters of A-Z a-z 0-9
@@ -181,7 +180,7 @@ func (m *Map[K, V]) decodeValue(text []byte) (value V, err error) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields() // a renamed field would read as zero, and the next Set would lose its value
 	if err := decoder.Decode(&value); err != nil {
-		return value, fmt.Errorf("%w: a value of %s does not fit %T (%w): keep the field, or use ConvertedMap",
+		return value, fmt.Errorf("%w: a value of %s does not fit %T (%w): keep the field, or use MovedMap",
 			ErrMapChanged, m.name, value, err)
 	}
 	return value, nil
@@ -269,7 +268,7 @@ func (m *Map[K, V]) write(ctx *Context, key K, text []byte) error {
 	if err != nil {
 		return err
 	}
-	// The limit does not depend on the name, so each entry fits a ConvertedMap.
+	// The limit does not depend on the name, so each entry fits a MovedMap.
 	longest := merkle.MaxKeyBytes - len(appKey(ctx.app, nil)) - codec.MaxNameBytes + len(m.name)
 	tooLong := func(k []byte) bool { return len(k) > longest }
 	if text != nil && (tooLong(stored) || slices.ContainsFunc(fresh, tooLong) || len(text) > merkle.MaxValueBytes) {

@@ -115,11 +115,12 @@ func itemMapsWith(oldIndex string) itemMaps {
 	return m
 }
 
-// convertedItems returns a ConvertedMap that keeps its index, and its old Map.
+// convertedItems returns a MovedMap that keeps its keys and its index, and its old Map.
 func convertedItems() (itemMaps, *Map[itemKey, string]) {
 	old := NewMap("old", NewIndex("rank", func(_ itemKey, text string) itemRank { return itemRank(itemOf(text)) }))
 	m := itemMaps{byRank: NewIndex("rank", func(_ itemKey, v item) itemRank { return itemRank(v) })}
-	m.items = ConvertedMap("converted", old, func(_ itemKey, text string) item { return itemOf(text) }, m.byRank)
+	m.items = MovedMap("converted", old, func(k itemKey, text string) (itemKey, item) { return k, itemOf(text) },
+		nil, m.byRank)
 	return m, old
 }
 
@@ -373,6 +374,9 @@ func TestBadDeclarationsOfMaps(t *testing.T) {
 		"two fields":      func() { NewValue[repriced]("a") },
 		"another Map":     func() { NewMap("second", index) },
 		"only a MovedMap": func() { NewMap[int, int]("a").Migration() },
+		"needs oldKey": func() {
+			MovedMap("b", NewMap[int, int]("a"), func(_, v int) (string, int) { return "", v }, nil)
+		},
 	} {
 		func() {
 			defer func() {

@@ -17,14 +17,14 @@ const maxUnmoved = 2000
 // number of entries while the chain runs.
 //
 // convert returns the new form of an entry. oldKey returns the key that convert has made a new key of, and false if
-// there can be none. Both must depend only on their arguments.
+// there can be none. Both must depend only on their arguments. oldKey is nil if all entries keep their keys.
 //
 // The new version writes only to the new Map. Get, Set and Delete work from the switch on as if all entries had moved.
-// So do Range and Page in each order that the old Map has, too. That is an index with the same name and type of key,
-// which must give an entry the same key in both forms. In a new order they have to sort the entries that are left, and
-// return [ErrMoving] while these are more than 2000. So does a kept index for more than 2000 entries with one key. An
-// App that needs a range even then reads both forms: the new Map with [Span.Moved], and the old Map with the other
-// entries.
+// So do Range and Page in each order that the old Map has, too. That is the order of the keys if oldKey is nil, and an
+// index with the same name and type of key, which must give an entry the same key in both forms. In a new order they
+// have to sort the entries that are left, and return [ErrMoving] while these are more than 2000. If the keys change, so
+// does a kept index for more than 2000 entries with one key. An App that needs a range even then reads both forms: the
+// new Map with [Span.Moved], and the old Map with the other entries.
 func MovedMap[OldK, OldV, K, V any](
 	name string, old *Map[OldK, OldV], convert func(key OldK, value OldV) (K, V), oldKey func(key K) (OldK, bool),
 	indexes ...MapIndex[K, V],
@@ -33,23 +33,27 @@ func MovedMap[OldK, OldV, K, V any](
 		mustDeclare(name, errors.New("a MovedMap needs another name than the old Map"))
 	}
 	m := NewMap(name, indexes...)
+	if oldKey == nil {
+		// The assertion holds exactly if K and OldK are the same type.
+		oldKey, m.sameKeys = any(func(key K) (K, bool) { return key, true }).(func(K) (OldK, bool))
+		if !m.sameKeys {
+			mustDeclare(name, errors.New("a MovedMap with another type of key needs oldKey"))
+		}
+	}
 	m.old = &move[OldK, OldV, K, V]{from: old, to: m, convert: convert, oldKey: oldKey}
 	return m
 }
 
-// ConvertedMap is [MovedMap] for entries that keep their keys. The order of the Map and of the indexes that it keeps is
-// known at any time.
-func ConvertedMap[K, OldV, V any](
-	name string, old *Map[K, OldV], convert func(key K, value OldV) V, indexes ...MapIndex[K, V],
-) *Map[K, V] {
-	m := MovedMap(name, old, func(key K, value OldV) (K, V) { return key, convert(key, value) },
-		func(key K) (K, bool) { return key, true }, indexes...)
-	m.sameKeys = true
-	return m
-}
-
-// Migration returns the [Migration] that moves the entries into a [MovedMap]. It has the Map's name. It panics for
+// Migration returns the Handler that moves the entries into a [MovedMap]. Add it to the App's [Handlers]. It panics for
 // another Map.
+//
+// The migration has the name of the Map. It begins with the switch to the first version that has it, and never on a
+// chain that starts with such a version. Its steps are scheduled messages of up to 250 entries, with the transactions
+// of clients between them. The event [EventMigrated] follows the last step.
+//
+// Migrations run one after the other, in the order of the Handlers. If an entry cannot be converted, its step has no
+// effect and is postponed, see [EventDuePostponed]. The chain goes on, and a later version can correct the conversion.
+// The chain does not switch to a version that lacks a migration which has not ended (PROTOCOL W5).
 func (m *Map[K, V]) Migration() Handler {
 	if m.old == nil {
 		mustDeclare(m.name, errors.New("only a MovedMap has a migration"))
@@ -232,7 +236,7 @@ func (m *move[OldK, OldV, K, V]) all(r Reader) (entries []Entry[K, V], err error
 }
 
 func (m *move[OldK, OldV, K, V]) migration() Handler {
-	return Migration(m.to.name, m.from.prefix, codec.PrefixEnd(m.from.prefix),
+	return newMigration(m.to.name, m.from.prefix,
 		func(ctx *Context, stored, text []byte) error {
 			old, err := m.from.order().entry(ctx, stored, text)
 			if err != nil {

@@ -13,41 +13,29 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// EventMigrated is the type of the event after the last step of a [Migration]. Its fields are name and entries.
+// EventMigrated is the type of the event after the last step of a [Map.Migration]. Its fields are name and entries.
 const EventMigrated = "migration.done"
 
-// StepPause is the least time between the blocks of two steps of a [Migration].
+// StepPause is the least time between the blocks of two steps of a [Map.Migration].
 const StepPause = 10 * time.Millisecond
 
-// A step ends after the entry with which it reaches one of these bounds, or a quarter of a transaction's limits
-// for events. It takes a few milliseconds then.
+// A step ends after the entry with which it reaches one of these bounds. It takes a few milliseconds then.
 const (
 	stepEntries  = 250
 	stepAccesses = 5000
 	stepBytes    = 1 << 20
 )
 
-// migration holds the arguments of Migration.
+// migration calls change for each of the App's entries whose key has a prefix, in byte order and over many blocks.
 type migration struct {
-	name     string
-	from, to []byte
-	change   func(ctx *Context, key, value []byte) error
+	name   string
+	prefix []byte
+	change func(ctx *Context, key, value []byte) error
 }
 
-// Migration declares a change of any number of the App's entries. Add it to the App's [Handlers]. An App whose state is
-// in a [Map] uses [MovedMap] instead.
-//
-// The migration begins with the switch to the first version that has one of this name, and never on a chain that starts
-// with such a version. It calls change for each entry with from <= key < to, in byte order. Nil as to means no upper
-// end. The calls are scheduled messages, in steps of up to 250 entries, with the transactions of clients between them.
-// So the new version has to read both forms until the event [EventMigrated]. change also gets the entries that were
-// written ahead of it since the switch: give the new form other keys, or a mark.
-//
-// Migrations run one after the other, in the order of the Handlers. If change fails, its step has no effect and is
-// postponed, see [EventDuePostponed]. The chain goes on, and a later version can correct change. The chain does not
-// switch to a version that lacks a migration which has not ended (PROTOCOL W5).
-func Migration(name string, from, to []byte, change func(ctx *Context, key, value []byte) error) Handler {
-	return Handler{dueOnly: true, migration: &migration{name, bytes.Clone(from), bytes.Clone(to), change}}
+// newMigration returns the Handler that declares a migration. [Map.Migration] describes how it runs.
+func newMigration(name string, prefix []byte, change func(ctx *Context, key, value []byte) error) Handler {
+	return Handler{dueOnly: true, migration: &migration{name, prefix, change}}
 }
 
 func (c *appCode) findMigration(name string) *migration {
@@ -211,9 +199,8 @@ func (ex *execution) step(ctx *Context) (entries int, err error) {
 	}
 	if err := ex.callApp(func() error {
 		var failed error
-		err := ctx.Range(m.rest(p), m.to, func(key, value []byte) bool {
-			more = entries >= stepEntries || o.accesses >= accessEnd || size >= stepBytes ||
-				o.appEventBytes >= maxEventBytes/4 || o.eventBytes-o.eventBytesBefore >= maxAllEventBytes/4
+		err := ctx.Range(m.rest(p), codec.PrefixEnd(m.prefix), func(key, value []byte) bool {
+			more = entries >= stepEntries || o.accesses >= accessEnd || size >= stepBytes
 			if more {
 				return false
 			}
@@ -239,10 +226,10 @@ func (ex *execution) step(ctx *Context) (entries int, err error) {
 
 // rest returns the least key that the running migration has not seen.
 func (m *migration) rest(p *MigrationProgress) []byte {
-	if bytes.Compare(p.next, m.from) > 0 {
+	if bytes.Compare(p.next, m.prefix) > 0 {
 		return p.next
 	}
-	return m.from
+	return m.prefix
 }
 
 // tryStep executes a step in a trial.
@@ -320,7 +307,7 @@ func (t *MigrationTrial) Left(ctx context.Context) (entries int, err error) {
 	r := t.State.View(code.app.Name())
 	for _, name := range p.Names {
 		m := code.findMigration(name)
-		err := r.Range(m.rest(p), m.to, func(_, _ []byte) bool {
+		err := r.Range(m.rest(p), codec.PrefixEnd(m.prefix), func(_, _ []byte) bool {
 			entries++
 			return ctx.Err() == nil
 		})

@@ -99,7 +99,7 @@ func TestMigrationOverManyBlocks(t *testing.T) {
 
 // payOut is a migration that gives gold for each entry, and fails at one of them.
 func payOut(m itemMaps, name string, failAt int) Handler {
-	return Migration(name, m.old.prefix, codec.PrefixEnd(m.old.prefix), func(ctx *Context, key, _ []byte) error {
+	return newMigration(name, m.old.prefix, func(ctx *Context, key, _ []byte) error {
 		if n, _ := m.old.decodeKey(key); n == failAt {
 			panic("a surprise")
 		}
@@ -180,7 +180,7 @@ func TestMoveThatLosesEntriesFails(t *testing.T) {
 
 func TestMoveThatChangesAKeptIndexFails(t *testing.T) {
 	m := itemMapsWith("rank")
-	dearer := ConvertedMap("dearer", m.old, func(_ int, text string) item { return item{text, 100} },
+	dearer := MovedMap("dearer", m.old, func(n int, text string) (int, item) { return n, item{text, 100} }, nil,
 		NewIndex("rank", func(_ int, v item) itemRank { return itemRank(v) }))
 	l := newTimeline(t, newDiary("a", m.fills()), newDiary("b", dearer.Migration()))
 	l.send(fill{0, 1})
@@ -243,7 +243,8 @@ func TestLongestKeyFitsAMapOfAnyName(t *testing.T) {
 	for errors.Is(old.Set(ctx, key, 1), ErrEntrySize) {
 		key = key[1:]
 	}
-	renamed := ConvertedMap(strings.Repeat("b", codec.MaxNameBytes), old, func(_ string, n int) int { return n })
+	renamed := MovedMap(strings.Repeat("b", codec.MaxNameBytes), old,
+		func(key string, n int) (string, int) { return key, n }, nil)
 	if err := renamed.Set(ctx, key, 2); err != nil || len(key) < 400 {
 		t.Errorf("a key of %d bytes: %v", len(key), err)
 	}

@@ -31,7 +31,7 @@ func OnTime[M any](typ string, execute func(ctx *Context, m M) error) Handler {
 //
 // Scheduled messages are executed in the order of their times, and for equal times in the order of the calls. Each has
 // a transaction of its own, with the usual limits. If the message fails it has no effect, is not repeated, and the
-// chain emits the event "due.failed". Only if the version cannot decode it, or while a [Migration] runs, it is
+// chain emits the event "due.failed". Only if the version cannot decode it, or while a migration runs, it is
 // postponed instead.
 //
 // A block has at most 256 scheduled messages, and the rest follows in the next blocks. Transactions of clients can come

@@ -37,7 +37,7 @@ const (
 // should take a few milliseconds. The chain does not switch while two trials of it take more than 2 s together. If it
 // fails, the chain does not continue before the program is corrected.
 //
-// [MovedMap] and [Migration] change any number of entries, over many blocks.
+// A [MovedMap] changes any number of entries, over many blocks.
 type Migrator interface {
 	Migrate(ctx *Context, from string) error
 }
@@ -416,7 +416,7 @@ func (e *Executor) signOwn(s *State, key ed25519.PrivateKey, m any) (*Tx, error)
 	return e.Parse(block.SignTx(key, payload))
 }
 
-// TryMigrate runs the migration to a version on the state after a block, with the first step of a [Migration], and
+// TryMigrate runs the migration to a version on the state after a block, with the first step of a [MovedMap], and
 // returns the root of the result. Nothing is kept. All nodes with the same code get the same root for a block. It
 // returns [ErrNoCode], or the error of the migration. When ctx ends, TryMigrate ends with the next access to the state.
 func (e *Executor) TryMigrate(ctx context.Context, s *State, version string) (block.Hash, error) {
@@ -458,7 +458,7 @@ func (e *Executor) migrate(ctx context.Context, s *State, version string) (*exec
 		return nil
 	})
 	if ctx.Err() != nil {
-		return nil, fmt.Errorf("it took too long (chain.MovedMap and chain.Migration have no limit): %w", ctx.Err())
+		return nil, fmt.Errorf("it took too long (chain.MovedMap has no limit): %w", ctx.Err())
 	}
 	return r, errors.Join(err, fault)
 }
