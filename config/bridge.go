@@ -81,7 +81,7 @@ func (c *Config) validateBridges(p *settings.Problems) {
 	}
 	if c.HasRole(RoleApprover) && !c.executesAll() {
 		p.Add("sync.mode", string(c.Sync.Mode),
-			"block or archive, or from:HEIGHT with a block at or above that height in sync.pin:"+
+			"block, or from:HEIGHT with a block at or above that height in sync.pin:"+
 				" an approver trusts no state of others, see `bridge pin`")
 	}
 	seen := map[string]bool{}

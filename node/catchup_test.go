@@ -363,18 +363,3 @@ func TestBlockModeWithoutBlocks(t *testing.T) {
 		c.caughtUp(2, 45)
 	})
 }
-
-func TestArchiveKeepsAll(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, func(cfg *Config) { cfg.Sync.Mode = settings.ModeArchive })
-		c.start(0)
-		if keep := c.nodes[0].cfg.Sections; !keep.State.Archive || keep.Retention != (settings.Retention{}) {
-			t.Errorf("an archive keeps %+v", keep)
-		}
-		c.stop(0)
-		c.cfgs[0].Retention.Blocks = 2000
-		if n, err := New(c.cfgs[0]); err == nil {
-			t.Errorf("an archive that prunes: %v", errors.Join(errors.New("started"), n.Close()))
-		}
-	})
-}

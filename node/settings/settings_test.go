@@ -12,9 +12,11 @@ import (
 
 func TestMode(t *testing.T) {
 	valid := map[Mode]block.Height{
-		"state": 0, "block": 0, "archive": 0, "from:1": 1, ModeFrom(7): 7, "from:18446744073709551615": 1<<64 - 1,
+		"state": 0, "block": 0, "from:1": 1, ModeFrom(7): 7, "from:18446744073709551615": 1<<64 - 1,
 	}
-	invalid := []Mode{"", "from", "from:", "from:0", "from:-1", "from:1x", "State", "from:18446744073709551616"}
+	invalid := []Mode{
+		"", "from", "from:", "from:0", "from:-1", "from:1x", "State", "archive", "from:18446744073709551616",
+	}
 	for _, mode := range slices.AppendSeq(invalid, maps.Keys(valid)) {
 		s := Default()
 		s.Sync.Mode = mode

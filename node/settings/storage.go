@@ -90,7 +90,7 @@ func (s *Scrub) Check(p *Problems) {
 
 // Sync is the sync section: how the node fetches the chain from others, and how it serves its own.
 type Sync struct {
-	// Mode is "state", "block", "archive" or "from:HEIGHT".
+	// Mode is "state", "block" or "from:HEIGHT".
 	Mode Mode `json:"mode"`
 	// Pin is a trusted block. The node stops if its chain, or an offered one, has another block at that height.
 	Pin Pin `json:"pin"`
@@ -114,8 +114,6 @@ const (
 	ModeState Mode = "state"
 	// ModeBlock executes every block from genesis on.
 	ModeBlock Mode = "block"
-	// ModeArchive is ModeBlock, and keeps all blocks and all states.
-	ModeArchive Mode = "archive"
 )
 
 // ModeFrom returns the mode that installs the state of a height and executes every block after it. If no other node has
@@ -145,8 +143,8 @@ const minSyncRate = 64 << 10
 
 // Check adds the problems of the section to p.
 func (s *Sync) Check(p *Problems) {
-	if s.Mode != ModeState && s.Mode != ModeBlock && s.Mode != ModeArchive && s.Mode.From() == 0 {
-		p.Add("sync.mode", string(s.Mode), "state, block, archive or from:HEIGHT, a height of at least 1")
+	if s.Mode != ModeState && s.Mode != ModeBlock && s.Mode.From() == 0 {
+		p.Add("sync.mode", string(s.Mode), "state, block or from:HEIGHT, a height of at least 1")
 	}
 	switch {
 	case s.Pin.Height < 0:

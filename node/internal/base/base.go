@@ -106,11 +106,8 @@ type Role struct {
 }
 
 // Open opens the data directory. genesis is asked if this program cannot make block 0. cfg must be valid; Open
-// completes and keeps it.
+// keeps it.
 func Open(cfg *Config, files Files, genesis execution.GenesisSource) (_ *Base, err error) {
-	if cfg.Sync.Mode == settings.ModeArchive {
-		cfg.State.Archive = true
-	}
 	b := &Base{
 		Leaders: cluster.NewLeaderHistory(time.Now()), Metrics: prometheus.NewRegistry(),
 		cfg: cfg, files: files, genesis: genesis,

@@ -59,9 +59,6 @@ func DefaultConfig() Config {
 // Validate reports every problem of the settings.
 func (c *Config) Validate() error {
 	errs := []error{c.Sections.Validate()}
-	if c.Sync.Mode == settings.ModeArchive && c.Retention.Blocks > 0 {
-		errs = append(errs, errors.New("sync.mode archive keeps all blocks: retention.blocks must be 0"))
-	}
 	if c.API.TLSCert != "" && c.API.Certificate == nil { // the API would serve plain HTTP
 		errs = append(errs, errors.New("api.tls_cert names a file that was not loaded: set API.Certificate"))
 	}

@@ -154,7 +154,6 @@ func TestWanted(t *testing.T) {
 		"the next block is pruned": {cfg: settings.Default().Sync, height: 10, pruned: 12, want: true},
 		"only older ones are":      {cfg: settings.Default().Sync, height: 10, pruned: 11},
 		"mode block":               {cfg: settings.Sync{Mode: settings.ModeBlock}, pruned: 12},
-		"mode archive":             {cfg: settings.Sync{Mode: settings.ModeArchive}},
 		"mode from":                {cfg: from(20), want: true},
 		"mode from, not there yet": {cfg: from(21)},
 		"mode from, has blocks":    {cfg: from(5), height: 1},
