@@ -118,13 +118,13 @@ func TestJoinWritesTheShortForm(t *testing.T) {
 func TestService(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
-		"lib/baton@.service":             string(contentOf(t, "../scripts/systemd/baton@.service")),
-		"lib/baton@.service.d/1.conf":    "User=replaced",
-		"etc/baton@.service.d/1.conf":    "ReadWritePaths=/gone\nEnvironment=\"BATON_ID=a b\" \\\n BATON_LOGLEVEL=x",
-		"lib/baton@one.service.d/2.conf": "ReadWritePaths=\nReadWritePaths = /srv/%i '/a b'\n#User=nobody",
-		"etc/baton@one.service.d/3.conf": fmt.Sprintf("EnvironmentFile=-%s/env\nLoadCredential=p:%[1]s/p", dir),
-		"env":                            "BATON_PHRASE=\"two words\"\nBATON_LEAD=last",
-		"p":                              "two words\n",
+		"lib/baton.service":          string(contentOf(t, "../scripts/systemd/baton.service")),
+		"lib/baton.service.d/1.conf": "User=replaced",
+		"etc/baton.service.d/1.conf": "ReadWritePaths=/gone\nEnvironment=\"BATON_ID=a b\" \\\n BATON_LOGLEVEL=x",
+		"lib/baton.service.d/2.conf": "ReadWritePaths=\nReadWritePaths = %S/one '/a b'\n#User=nobody",
+		"etc/baton.service.d/3.conf": fmt.Sprintf("EnvironmentFile=-%s/env\nLoadCredential=p:%[1]s/p", dir),
+		"env":                        "BATON_PHRASE=\"two words\"\nBATON_LEAD=last",
+		"p":                          "two words\n",
 	} {
 		path := filepath.Join(dir, name)
 		err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600))
@@ -132,9 +132,9 @@ func TestService(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s := readService([]string{dir + "/lib", dir + "/etc"}, "baton", "one")
+	s := readService([]string{dir + "/lib", dir + "/etc"}, "baton.service")
 	if s.Value("User") != "baton" || s.getenv("BATON_ID") != "a b" ||
-		!slices.Equal(s.Words("ReadWritePaths"), []string{"/srv/one", "/a b"}) {
+		!slices.Equal(s.Words("ReadWritePaths"), []string{"/var/lib/one", "/a b"}) {
 		t.Errorf("%+v", s)
 	}
 	c := Config{service: s}

@@ -38,9 +38,9 @@ type InitOptions struct {
 	ChainVersion string
 	// Hosts has one address or host name for each node. By default all nodes are on 127.0.0.1.
 	Hosts []string
-	// Systemd writes the directories for the systemd units of the package. nodeI is the content of [Program.ConfigDir]
-	// on its host, or of its directory nodeI without Hosts. It has its own genesis.json, and all data is under
-	// [Program.StateDir]. A replica or an indexer always has a directory of its own there.
+	// Systemd writes the directories for the systemd unit of the package. nodeI is the content of [Program.ConfigDir]
+	// on its host. It has its own genesis.json, and all data is under [Program.StateDir]. A machine has one node, so
+	// Systemd needs Hosts, and excludes Replicas and Indexers, which Init puts on loopback.
 	Systemd bool
 	// BasePort is the first port. The default is 7000.
 	BasePort int
@@ -127,6 +127,10 @@ func (o *InitOptions) complete(program Program) error {
 	p.ID("chain-id", o.ChainID)
 	if len(o.Hosts) > 0 && len(o.Hosts) != o.Nodes {
 		p.Add("hosts", strings.Join(o.Hosts, ","), "one host for each of the %d nodes", o.Nodes)
+	}
+	if o.Systemd && (len(o.Hosts) == 0 || o.Replicas+o.Indexers > 0) {
+		p = append(p, errors.New("systemd runs one node on a machine: name the machines with hosts, "+
+			"and add replicas and indexers later, on machines of their own"))
 	}
 	seen := map[string]bool{}
 	for _, host := range o.Hosts {

@@ -181,39 +181,38 @@ func TestParseKofN(t *testing.T) {
 
 // The directory for the systemd units is complete. It is copied to /etc/baton on its host.
 func TestInitSystemd(t *testing.T) {
-	for name, c := range map[string]struct {
-		hosts []string
-		state string
-	}{
-		"one a host":         {[]string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}, "/var/lib/baton"},
-		"all on one machine": {nil, "/var/lib/baton/node2"},
-	} {
-		out := filepath.Join(t.TempDir(), "cluster")
-		res, err := baton.Init(InitOptions{Out: out, Nodes: 3, Hosts: c.hosts, Systemd: true})
-		if err != nil {
-			t.Fatalf("%s: %v", name, err)
+	out := filepath.Join(t.TempDir(), "cluster")
+	hosts := []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}
+	for _, shared := range []InitOptions{{}, {Hosts: hosts, Replicas: 1}, {Hosts: hosts, Indexers: 1}} {
+		shared.Out = out
+		shared.Systemd = true
+		if _, err := baton.Init(shared); err == nil || !strings.Contains(err.Error(), "one node on a machine") {
+			t.Errorf("%+v: %v", shared, err)
 		}
-		moved := filepath.Join(t.TempDir(), "etc")
-		if err := os.CopyFS(moved, os.DirFS(filepath.Dir(res.Configs[1]))); err != nil {
+	}
+	res, err := baton.Init(InitOptions{Out: out, Hosts: hosts, Systemd: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	moved := filepath.Join(t.TempDir(), "etc")
+	if err := os.CopyFS(moved, os.DirFS(filepath.Dir(res.Configs[1]))); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.RemoveAll(out); err != nil {
+		t.Fatal(err)
+	}
+	for _, key := range []string{"node.json", "processor.json", "gossip.key"} { // CopyFS does not copy modes
+		if err := os.Chmod(filepath.Join(moved, "keys", key), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.RemoveAll(out); err != nil {
-			t.Fatal(err)
-		}
-		for _, key := range []string{"node.json", "processor.json", "gossip.key"} { // CopyFS does not copy modes
-			if err := os.Chmod(filepath.Join(moved, "keys", key), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
-		n, err := baton.Open(filepath.Join(moved, "config.json"))
-		if err != nil {
-			t.Errorf("%s: %v", name, err)
-			continue
-		}
-		if p := n.Config.Paths(); p.StateDir != c.state || p.DataDir != filepath.Join(c.state, "data") ||
-			p.Genesis != filepath.Join(moved, "genesis.json") {
-			t.Errorf("%s: paths %+v", name, p)
-		}
+	}
+	n, err := baton.Open(filepath.Join(moved, "config.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if p := n.Config.Paths(); p.StateDir != "/var/lib/baton" || p.DataDir != "/var/lib/baton/data" ||
+		p.Genesis != filepath.Join(moved, "genesis.json") {
+		t.Errorf("paths %+v", p)
 	}
 }
 

@@ -69,13 +69,7 @@ func (l *layout) write() (*InitResult, error) {
 			cfg.ID = numbered(RoleIndexer, i-l.Replicas)
 			cfg.Roles = []string{RoleIndexer}
 		}
-		if l.Systemd {
-			cfg.useStateDir(filepath.Join(l.program.StateDir(), cfg.ID))
-		}
 		path, err := writeReplica(l.Out, cfg)
-		if err == nil && l.Systemd {
-			err = writeJSON(filepath.Join(l.Out, cfg.ID, genesisName), genesis)
-		}
 		if err != nil {
 			return nil, err
 		}
@@ -196,11 +190,9 @@ func (l *layout) writeNode(i int) (string, error) {
 		cfg.Sync.Listen = l.addr(i, portSync) // the others read blocks there
 	}
 	if l.Systemd {
-		state := l.program.StateDir()
-		if len(l.Hosts) == 0 {
-			state = filepath.Join(state, nodeName(i))
-		}
-		cfg.useStateDir(state)
+		cfg.GenesisFile = genesisName
+		cfg.StateDir = l.program.StateDir()
+		cfg.DataDir = filepath.Join(cfg.StateDir, defaultDataDir)
 	}
 	if err := cfg.Validate(); err != nil {
 		return "", err
@@ -213,13 +205,6 @@ func (l *layout) writeNode(i int) (string, error) {
 		writeNew(filepath.Join(keys, "gossip.key"), []byte(l.gossip), 0o600),
 		writeNew(path, cfg.Encode(), 0o644),
 	)
-}
-
-// useStateDir gives c the paths of a unit with that StateDirectory.
-func (c *Config) useStateDir(dir string) {
-	c.GenesisFile = genesisName
-	c.StateDir = dir
-	c.DataDir = filepath.Join(dir, defaultDataDir)
 }
 
 // writeQuorum writes the keys of one quorum to their own directory, such as listeners/listener1.json.

@@ -28,42 +28,32 @@ type Service struct {
 
 // serviceOf returns the packaged unit that runs the config file at an absolute path.
 func (p Program) serviceOf(path string) Service {
-	dirs := []string{"/lib/systemd/system", "/usr/lib/systemd/system", "/run/systemd/system", "/etc/systemd/system"}
-	switch dir := filepath.Dir(path); {
-	case dir == p.ConfigDir():
-		return readService(dirs, p.Name, "")
-	case filepath.Dir(dir) == p.ConfigDir():
-		return readService(dirs, p.Name, filepath.Base(dir))
+	if filepath.Dir(path) != p.ConfigDir() {
+		return Service{}
 	}
-	return Service{}
+	dirs := []string{"/lib/systemd/system", "/usr/lib/systemd/system", "/run/systemd/system", "/etc/systemd/system"}
+	return readService(dirs, p.Name+".service")
 }
 
 // readService reads a unit and its drop-ins. A file in a later directory replaces one of the same name
 // (systemd.unit(5)). It reads the files itself, because commands also run in a rescue system.
-func readService(dirs []string, name, instance string) Service {
-	units := []string{name + ".service"}
-	if instance != "" {
-		units = []string{name + "@.service", name + "@" + instance + ".service"}
-	}
+func readService(dirs []string, unit string) Service {
 	texts := map[string]string{} // by the name of the drop-in, "" for the unit
-	for _, unit := range units {
-		for _, dir := range dirs {
-			if text, _ := os.ReadFile(filepath.Join(dir, unit)); len(text) > 0 { // a masked unit is empty
-				texts[""] = string(text)
-			}
-			dropIns, _ := filepath.Glob(filepath.Join(dir, unit+".d", "*.conf"))
-			for _, path := range dropIns {
-				text, _ := os.ReadFile(path) // an unreadable file has no settings
-				texts[filepath.Base(path)] = string(text)
-			}
+	for _, dir := range dirs {
+		if text, _ := os.ReadFile(filepath.Join(dir, unit)); len(text) > 0 { // a masked unit is empty
+			texts[""] = string(text)
+		}
+		dropIns, _ := filepath.Glob(filepath.Join(dir, unit+".d", "*.conf"))
+		for _, path := range dropIns {
+			text, _ := os.ReadFile(path) // an unreadable file has no settings
+			texts[filepath.Base(path)] = string(text)
 		}
 	}
 	if texts[""] == "" {
 		return Service{}
 	}
-	s := Service{Unit: units[len(units)-1], settings: map[string][]string{}, env: map[string]string{}}
-	expand := strings.NewReplacer("\\\n", " ", "%%", "%", "%i", instance, "%d", s.CredentialsDir(), "%S", "/var/lib",
-		"%E", "/etc")
+	s := Service{Unit: unit, settings: map[string][]string{}, env: map[string]string{}}
+	expand := strings.NewReplacer("\\\n", " ", "%%", "%", "%d", s.CredentialsDir(), "%S", "/var/lib", "%E", "/etc")
 	for _, file := range slices.Sorted(maps.Keys(texts)) {
 		for line := range strings.Lines(expand.Replace(texts[file])) {
 			if key, value := cutAssignment(line); value == "" {

@@ -71,7 +71,7 @@ stage_validator() {
 }
 
 stage_node() {
-	for unit in .service @.service -backup.service -backup.timer; do
+	for unit in .service -backup.service -backup.timer; do
 		put_renamed 644 scripts/systemd/baton$unit "lib/systemd/system/$name$unit"
 	done
 	put_renamed 644 scripts/systemd/baton.sysusers "lib/sysusers.d/$name.conf"

@@ -67,7 +67,7 @@ func checkPackage(t *testing.T, deb, name, arch string) {
 		"Architecture: "+arch+"\n")
 	own := map[string][]string{
 		"baton": {
-			"lib/systemd/system/baton@.service", "lib/sysusers.d/baton.conf", "lib/tmpfiles.d/baton.conf",
+			"lib/sysusers.d/baton.conf", "lib/tmpfiles.d/baton.conf",
 			"share/man/man1/baton.1.gz", "share/man/man1/baton-member-add.1.gz",
 			"share/bash-completion/completions/baton", "share/zsh/vendor-completions/_baton",
 			"share/fish/vendor_completions.d/baton.fish", "share/doc/baton/TROUBLESHOOTING.md",
@@ -101,7 +101,6 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 		build(t, "v1.0.0", "NAME=shop", "MAIN=../../cmd/example", "MAINTAINER=Ann & Bob <ann@example.com>"), dir)
 	for file, want := range map[string]string{
 		"usr/lib/systemd/system/shop.service":        "ExecStart=/usr/bin/shop run --config /etc/shop/config.json",
-		"usr/lib/systemd/system/shop@.service":       "--create shop.conf",
 		"usr/lib/sysusers.d/shop.conf":               "/var/lib/shop",
 		"usr/lib/tmpfiles.d/shop.conf":               "/etc/shop/keys",
 		"usr/share/bash-completion/completions/shop": "shop",

@@ -93,8 +93,7 @@ func newInitCmd(p *Program) *cobra.Command {
 		"PUBKEYHEX=AMOUNT[:ASSET]: initial balance of an account, by default of the asset native; may be repeated")
 	flagset.AddApp(cmd, &app)
 	f.BoolVar(&opts.Systemd, "systemd", false,
-		"write nodeI for the packaged units, to be copied to /etc/baton on its host, or to /etc/baton/nodeI without "+
-			"--hosts")
+		"with --hosts: write nodeI for the packaged unit, to be copied to /etc/baton on its host")
 	f.StringVar(&listeners, "listeners", "", "K/N: create N listener keys with a quorum of K")
 	f.StringVar(&approvers, "approvers", "", "K/N: create N approver keys with a quorum of K")
 	f.StringVar(&root, "root", "", "K/N: K of N root keys can replace a leaked processor key (default 1/1)")
@@ -152,11 +151,7 @@ func initText(program config.Program, opts config.InitOptions, res *config.InitR
 		fmt.Fprintf(&b, "  %s    # %s\n", startCommand(program, opts, i, path), res.APIURLs[i])
 	}
 	if opts.Systemd {
-		flag := ""
-		if len(opts.Hosts) == 0 {
-			flag = " --config " + filepath.Join(program.ConfigDir(), "node1", "config.json")
-		}
-		fmt.Fprintf(&b, "then let the chain begin, once and on one machine:\n  %s bootstrap%s\n", program, flag)
+		fmt.Fprintf(&b, "then let the chain begin, once and on one machine:\n  %s bootstrap\n", program)
 	}
 	if res.Roots != "" {
 		fmt.Fprintf(&b, "move %s to a safe place offline: no node needs it, and it replaces a leaked key\n", res.Roots)
@@ -166,15 +161,9 @@ func initText(program config.Program, opts config.InitOptions, res *config.InitR
 
 // startCommand returns the shell command that starts node i, whose config.json is at path.
 func startCommand(program config.Program, opts config.InitOptions, i int, path string) string {
-	directory, etc := filepath.Dir(path), program.ConfigDir()
-	switch {
-	case !opts.Systemd:
+	if !opts.Systemd {
 		return fmt.Sprintf("%s run --config %s", program, path)
-	case i >= len(opts.Hosts):
-		return fmt.Sprintf("cp -a %s %s/ && systemctl enable --now %s@%s", directory, etc, program,
-			filepath.Base(directory))
-	default:
-		return fmt.Sprintf("scp -pr %s/. root@%s:%s/ && ssh root@%[2]s systemctl enable --now %[4]s", directory,
-			opts.Hosts[i], etc, program)
 	}
+	return fmt.Sprintf("scp -pr %s/. root@%s:%s/ && ssh root@%[2]s systemctl enable --now %[4]s", filepath.Dir(path),
+		opts.Hosts[i], program.ConfigDir(), program)
 }

@@ -213,14 +213,6 @@ func TestInitPrintsStartCommands(t *testing.T) {
 			[]string{"--hosts", "10.0.0.1,10.0.0.2,10.0.0.3"},
 			"  baton run --config DIR/node2/config.json    # http://10.0.0.2:7002",
 		},
-		"replica with units": {
-			[]string{"--systemd", "--hosts", "10.0.0.1,10.0.0.2,10.0.0.3", "--replicas", "1"},
-			"  cp -a DIR/replica1 /etc/baton/ && systemctl enable --now baton@replica1    # http://127.0.0.1:7032",
-		},
-		"units of one host": {
-			[]string{"--systemd"},
-			"  cp -a DIR/node2 /etc/baton/ && systemctl enable --now baton@node2    # http://127.0.0.1:7012",
-		},
 		"units": {
 			[]string{"--systemd", "--hosts", "10.0.0.1,10.0.0.2,10.0.0.3"},
 			"  scp -pr DIR/node2/. root@10.0.0.2:/etc/baton/ && ssh root@10.0.0.2 systemctl enable --now baton    # " +

@@ -58,14 +58,14 @@ func TestProgramHasItsOwnName(t *testing.T) {
 	}
 
 	dir := filepath.Join(t.TempDir(), "cluster")
-	code, stdout, stderr := p.run(t, "init", "--systemd", "--out", dir)
+	code, stdout, stderr := p.run(t, "init", "--systemd", "--hosts", "10.0.0.1", "--out", dir)
 	if code != 0 {
 		t.Fatal(stderr)
 	}
-	clitest.MustHave(t, stdout, "of chain my-shop-", " /etc/my-shop/ && systemctl enable --now my-shop@node1 ")
+	clitest.MustHave(t, stdout, "of chain my-shop-", ":/etc/my-shop/ && ", " systemctl enable --now my-shop ")
 	conf := filepath.Join(dir, "node1", "config.json")
 	files, err := p.Open(conf)
-	if err != nil || files.Genesis.ChainVersion != "shop-2" || files.Config.DataDir != "/var/lib/my-shop/node1/data" {
+	if err != nil || files.Genesis.ChainVersion != "shop-2" || files.Config.DataDir != "/var/lib/my-shop/data" {
 		t.Errorf("init wrote %+v, %v", files, err)
 	}
 	t.Setenv("MY_SHOP_LOG_LEVEL", "loud")
