@@ -256,7 +256,8 @@ func (c *cluster) checkFunds(parent context.Context, r *Report) *judge.Verdict {
 		for _, p := range problems {
 			v.Fail("%s", p)
 		}
-		r.Deposits, r.Withdrawals = r.Deposits+len(u.Deposits), r.Withdrawals+len(u.Withdrawals)
+		r.Deposits += u.Deposits
+		r.Withdrawals += u.Withdrawals
 	}
 	return v.Describe("%d deposits, %d withdrawals", r.Deposits, r.Withdrawals)
 }

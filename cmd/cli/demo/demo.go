@@ -1,11 +1,9 @@
-// Package demo is the module with the command demo, which `make run` runs. The demo itself is in cmd/internal/demo. It
-// links the bridge.
+// Package demo is the module with the command demo, which `make run` runs. The demo itself is in cmd/internal/demo.
 package demo
 
 import (
 	"fmt"
 	"os"
-	"time"
 
 	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
@@ -30,10 +28,8 @@ func (Module) Commands(p *command.Program) []*cobra.Command { return []*cobra.Co
 func newDemoCmd(p *command.Program) *cobra.Command {
 	opts := demo.DefaultOptions(p.Program, p.Apps[0])
 	var (
-		app            string
-		bridge, asJSON bool
-		external       demo.BridgeOptions
-		payer          string
+		app    string
+		asJSON bool
 	)
 	cmd := &cobra.Command{
 		Use: "demo", Short: "Kill the leader of a local cluster and verify that nothing is lost", Args: cobra.NoArgs,
@@ -44,10 +40,7 @@ func newDemoCmd(p *command.Program) *cobra.Command {
 			"exit status is 0 if no acknowledged transaction was lost or duplicated and the chain did not fork.\n\n" +
 			"With --upgrade no node is killed. All are restarted one after the other with a program that has\n" +
 			"the next version of the application too, and then the chain switches to that version while the\n" +
-			"payments go on.\n\n" +
-			"With --bridge it also starts listeners, approvers and submitters, and a small external chain.\n" +
-			"Users deposit and withdraw, while one node of each kind after the other is killed. At the end\n" +
-			"the sums on both chains have to agree.",
+			"payments go on.",
 		GroupID: command.GroupGettingStarted,
 		Example: "  baton demo\n  baton demo --nodes 5 --kills 10 --duration 1m --keep",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -58,11 +51,6 @@ func newDemoCmd(p *command.Program) *cobra.Command {
 			if opts.Section, err = flagset.ReadSection(app); err != nil {
 				return err
 			}
-			for _, name := range []string{"kill-every", "rpc"} {
-				if cmd.Flags().Changed(name) && !bridge {
-					return fmt.Errorf("--%s needs --bridge", name)
-				}
-			}
 			if opts.Upgrades > 0 && !cmd.Flags().Changed("kills") {
 				opts.Kills = 0
 			}
@@ -72,18 +60,16 @@ func newDemoCmd(p *command.Program) *cobra.Command {
 				screen.Terminal = cmd.OutOrStdout() == os.Stdout && isatty.IsTerminal(os.Stdout.Fd())
 				screen.Colour = screen.Terminal && os.Getenv("NO_COLOR") == ""
 			}
-			if bridge {
-				if payer != "" {
-					if external.Payer, err = p.LoadWalletKey(payer); err != nil {
-						return err
-					}
-				}
-				external.Options = opts
-				report, err := demo.RunBridge(cmd.Context(), external, screen)
-				return demoResult(cmd, report, report != nil && asJSON, err)
-			}
 			report, err := demo.Run(cmd.Context(), opts, screen)
-			return demoResult(cmd, report, report != nil && asJSON, err)
+			if report != nil && asJSON {
+				if printed := output.JSON(cmd, report); err == nil {
+					err = printed
+				}
+			}
+			if err != nil {
+				return fmt.Errorf("demo: %w", err)
+			}
+			return nil
 		},
 	}
 	f := cmd.Flags()
@@ -99,28 +85,6 @@ func newDemoCmd(p *command.Program) *cobra.Command {
 	f.IntVar(&opts.Upgrades, "upgrade", 0,
 		"show a switch to a new version of the application; --upgrade=3 shows three, one after the other")
 	f.Lookup("upgrade").NoOptDefVal = "1"
-	f.BoolVar(&bridge, "bridge", false, "show a bridge to an external chain")
-	f.DurationVar(&external.KillEvery, "kill-every", 3*time.Second, "with --bridge: time between two kills")
-	f.StringVar(&external.RPC, "rpc", "",
-		"with --bridge: URL of an Ethereum node for tests, in place of the small chain")
-	f.StringVar(&payer, "payer", "", "with --rpc: key file of an address with Ether")
-	cmd.MarkFlagsRequiredTogether("rpc", "payer")
-	for _, name := range []string{"upgrade", "nodes", "kills"} {
-		cmd.MarkFlagsMutuallyExclusive("bridge", name)
-	}
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
-}
-
-// demoResult prints the report of a demo if it should, and returns the error of the command.
-func demoResult(cmd *cobra.Command, report any, asJSON bool, err error) error {
-	if asJSON {
-		if printed := output.JSON(cmd, report); err == nil {
-			err = printed
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("demo: %w", err)
-	}
-	return nil
 }

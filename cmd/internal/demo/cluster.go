@@ -40,11 +40,10 @@ type cluster struct {
 
 // newCluster selects ports and writes the files of a cluster. It starts no node. The caller must call close.
 func newCluster(ctx context.Context, opts Options, files config.InitOptions) (_ *cluster, err error) {
-	count := files.Nodes + files.Listeners.N + files.Approvers.N + files.Submitters
 	base := opts.BasePort
 	if base == 0 {
-		base, err = launch.FindPorts(ctx, count)
-	} else if err = launch.CheckPorts(ctx, base, count); err != nil {
+		base, err = launch.FindPorts(ctx, files.Nodes)
+	} else if err = launch.CheckPorts(ctx, base, files.Nodes); err != nil {
 		err = fmt.Errorf("--base-port %d: %w; use another port, or omit --base-port to select free ports", base, err)
 	}
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package funds has users who move funds in and out through a bridge, for demonstrations and simulations.
+// Package funds has users who move funds in and out through a bridge, for tests and simulations.
 package funds
 
 import (
@@ -39,9 +39,8 @@ type User struct {
 
 	balance   uint64 // on the chain
 	receivers []receiver
-	// Deposits are the times from a deposit's transaction to its credit, Withdrawals those from a withdrawal to its
-	// payment.
-	Deposits, Withdrawals []time.Duration
+	// Deposits and Withdrawals count those that the user has sent.
+	Deposits, Withdrawals int
 }
 
 // receiver is an address that should have received an amount once.
@@ -80,18 +79,16 @@ func (u *User) Run(ctx context.Context, stop <-chan struct{}) error {
 }
 
 func (u *User) deposit(ctx context.Context, amount uint64) error {
-	begin := time.Now()
 	if _, err := u.cfg.Contract.Deposit(ctx, u.account(), ethsig.Address{}, chain.NewAmount(amount)); err != nil {
 		return fmt.Errorf("deposit: %w", err)
 	}
 	u.balance += amount
-	err := u.await(ctx, "the credit of a deposit", func(ctx context.Context) (bool, error) {
+	u.Deposits++
+	return u.await(ctx, "the credit of a deposit", func(ctx context.Context) (bool, error) {
 		account := u.account()
 		a, err := u.cfg.API.Account(ctx, account[:])
 		return a.Balances[u.cfg.Asset] == fmt.Sprint(u.balance), err
 	})
-	u.Deposits = append(u.Deposits, time.Since(begin))
-	return err
 }
 
 func (u *User) withdraw(ctx context.Context, amount uint64) error {
@@ -107,18 +104,16 @@ func (u *User) withdraw(ctx context.Context, amount uint64) error {
 	if err != nil {
 		return fmt.Errorf("encode a withdrawal: %w", err)
 	}
-	begin := time.Now()
 	if err := u.send(ctx, text); err != nil {
 		return fmt.Errorf("withdraw: %w", err)
 	}
 	u.balance -= amount
 	u.receivers = append(u.receivers, to)
-	err = u.await(ctx, "the payment of a withdrawal", func(ctx context.Context) (bool, error) {
+	u.Withdrawals++
+	return u.await(ctx, "the payment of a withdrawal", func(ctx context.Context) (bool, error) {
 		held, err := u.cfg.Contract.Balance(ctx, ethsig.Address{}, to.address)
 		return !held.IsZero(), err
 	})
-	u.Withdrawals = append(u.Withdrawals, time.Since(begin))
-	return err
 }
 
 // send sends a message, and finds out about an unknown outcome.

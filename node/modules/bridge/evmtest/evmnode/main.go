@@ -1,7 +1,5 @@
 // Command evmnode runs go-ethereum in place of `baton devchain`, with the same accounts, token and paths. It prints its
-// URL when it is ready:
-//
-//	baton demo --bridge --rpc URL --payer dev/account0.json
+// URL when it is ready, for the flag --rpc of `baton bridge deploy`.
 package main
 
 import (

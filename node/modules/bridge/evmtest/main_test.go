@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
@@ -54,27 +53,4 @@ func writeKey(t *testing.T, key *ethsig.PrivateKey) string {
 		t.Fatal(err)
 	}
 	return file
-}
-
-// TestDemo runs `baton demo --bridge` on go-ethereum: three processors, three listeners, three approvers and two
-// submitters, each in a process of its own. One node of each kind after the other is killed, the leader too. At the
-// end, both chains must agree.
-func TestDemo(t *testing.T) {
-	if testing.Short() {
-		t.Skip("too long for -short")
-	}
-	dir := t.TempDir()
-	baton := build(t, "./cmd/baton")
-	keyFile := writeKey(t, gas)
-	l := &lab{TB: t, node: startNode(t, Current)}
-	l.mining(200*time.Millisecond, func() {
-		demo := exec.CommandContext(t.Context(), baton, "demo", "--bridge", "--rpc", l.node.URL, "--payer", keyFile,
-			"--duration", "24s")
-		demo.Env = append(os.Environ(), "TMPDIR="+dir)
-		out, err := demo.CombinedOutput()
-		if err != nil {
-			t.Errorf("%v", err)
-		}
-		t.Logf("%s", out)
-	})
 }
