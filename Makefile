@@ -164,10 +164,8 @@ validator-test: ## a validator on three machines of a real CometBFT testnet, wit
 bench-failover: ## time without service after the leader is killed, compared with etcd
 bench-handover: ## time without service during a leadership transfer, compared with etcd
 bench-busy: ## leader changes beside four programs that never sleep
-bench-bridge: ## deposits and withdrawals, and the cost of wallets' signatures
-bench-index: ## how fast an index is built and follows, with SQLite and PostgreSQL
 bench-sync: ## fast sync: the time until an empty node is ready, compared with a plain copy
-bench-failover bench-handover bench-busy bench-bridge bench-index bench-sync: bench-build
+bench-failover bench-handover bench-busy bench-sync: bench-build
 	bin/bench $(@:bench-%=%) --baton bin/baton $(BENCHFLAGS)
 
 bench-upgrade: build ## time without service at a switch of the application's version

@@ -21,12 +21,7 @@
 // which are the voluntary context switches of the nodes. With few clients, waking up threads costs more than the work.
 //
 // After the rounds, bench takes CPU profiles of baton's nodes under the large loads. They show what the CPU time of a
-// transaction is used for, and how much of it is in steps that only one core can run at a time. From these the report
-// estimates the throughput of nodes that have machines of their own:
-//
-//	throughput = min(cores / CPU time of a transaction on the busiest node, 1 / CPU time of the longest serial step)
-//
-// This is an upper bound, not a measurement. It leaves out the disk, the network and contention between cores.
+// transaction is used for.
 //
 // At the end, every node must have the right nonce for every account: the number of acknowledged transactions. The exit
 // status is 1 if there was an error, if an acknowledged transaction was lost or if a node exited. Low performance does
@@ -46,13 +41,6 @@
 // `bench handover` transfers the leadership under load, by request and by SIGTERM. It reports how long clients of the
 // other nodes wait: until the first acknowledgement of a new transaction, and the longest time between two
 // acknowledgements. The same etcd runs in the same rounds.
-//
-// `bench bridge` moves funds between a cluster and a small external chain in the same process. It reports how long
-// deposits take after they are final, in how many external blocks many withdrawals are paid, and what signatures of
-// wallets cost the processors.
-//
-// `bench index` builds an index of a chain in SQLite and in PostgreSQL, and compares the rate with that of the chain
-// and with COPY. Then it measures how long a final block takes into the database under full load.
 //
 // `bench sync` creates many accounts, and then starts one node with an empty data directory. It reports the time until
 // that node is ready, beside a plain copy of as many bytes as the state has.

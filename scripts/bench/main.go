@@ -42,10 +42,6 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 			return nil
 		case "handover":
 			return runHandover(ctx, bed, args[1:])
-		case "bridge":
-			return runBridge(ctx, bed, args[1:])
-		case "index":
-			return runIndex(ctx, bed, args[1:])
 		case "sync":
 			return runSync(ctx, bed, args[1:])
 		case peerRaft:

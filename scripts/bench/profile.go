@@ -47,18 +47,6 @@ var uses = []activity{
 	{"other", []string{""}},
 }
 
-// serialSteps run on one goroutine or under one lock. A sample counts for the first one that has a function on its
-// stack. The first entry takes what those steps hand to other cores.
-var serialSteps = []activity{
-	{"", []string{"chain.(*Executor).parseAll", "runtime.gcAssistAlloc"}},
-	{"executing blocks", []string{"execution.(*Engine).run"}},
-	{"finalizing and answering", []string{"execution.(*finalizer).run"}},
-	{"checkpoints", []string{"execution.(*checkpointer).run"}},
-	{"the store's writer", []string{"blockstore.(*Store).write", "blockstore.(*Store).commitDurably"}},
-	{"the owner loop", []string{"driver.(*Node).loop"}},
-	{"admission to the pool", []string{"submit.(*Tracker).admit", "submit.(*Tracker).add", "submit.(*Tracker).Run"}},
-}
-
 // cpuProfile is the use of the CPU time under one load.
 type cpuProfile struct {
 	Shape    load.Shape `json:"shape"`
@@ -68,9 +56,8 @@ type cpuProfile struct {
 
 // nodeTime has the CPU time of a node for each transaction of the cluster, in microseconds.
 type nodeTime struct {
-	Total  float64            `json:"total_us"`
-	Uses   map[string]float64 `json:"uses_us"`
-	Serial map[string]float64 `json:"serial_us"`
+	Total float64            `json:"total_us"`
+	Uses  map[string]float64 `json:"uses_us"`
 }
 
 // profileAll profiles the nodes of s under each large load. The totals are those of the rounds, without a profiler.
@@ -137,7 +124,7 @@ func profileUnderLoad(ctx context.Context, n *launch.Node, above uint64, d time.
 
 // divide divides a CPU time in the proportions of the samples.
 func divide(total float64, profiles ...*profile.Profile) nodeTime {
-	t := nodeTime{Total: total, Uses: map[string]float64{}, Serial: map[string]float64{}}
+	t := nodeTime{Total: total, Uses: map[string]float64{}}
 	var samples []*profile.Sample
 	var count int64
 	for _, p := range profiles {
@@ -155,31 +142,19 @@ func divide(total float64, profiles ...*profile.Profile) nodeTime {
 		}
 		names := strings.Join(stack, "\n")
 		share := total * float64(s.Value[0]) / float64(count)
-		t.Uses[firstActivity(uses, names)] += share
-		if step := firstActivity(serialSteps, names); step != "" {
-			t.Serial[step] += share
-		}
+		t.Uses[useOf(names)] += share
 	}
 	return t
 }
 
-// firstActivity returns the name of the first activity that has one of the functions, or "".
-func firstActivity(list []activity, functions string) string {
-	for _, a := range list {
+// useOf returns the name of the first of the uses that has one of the functions, or "".
+func useOf(functions string) string {
+	for _, a := range uses {
 		if slices.ContainsFunc(a.texts, func(text string) bool { return strings.Contains(functions, text) }) {
 			return a.name
 		}
 	}
 	return ""
-}
-
-// estimate returns the largest throughput of nodes with this many cores each, in transactions a second.
-func (p *cpuProfile) estimate(cores float64) float64 {
-	us := max(p.Leader.Total, p.Follower.Total) / cores
-	for _, step := range serialSteps {
-		us = max(us, p.Leader.Serial[step.name], p.Follower.Serial[step.name])
-	}
-	return 1e6 / us
 }
 
 func printProfiles(out io.Writer, profiles []*cpuProfile) {
@@ -203,13 +178,5 @@ func printProfiles(out io.Writer, profiles []*cpuProfile) {
 		row(use.name, func(t nodeTime) float64 { return t.Uses[use.name] })
 	}
 	row("all", func(t nodeTime) float64 { return t.Total })
-	for _, step := range serialSteps[1:] {
-		row("serial: "+step.name, func(t nodeTime) float64 { return t.Serial[step.name] })
-	}
 	_ = w.Flush() // stdout
-	fmt.Fprintln(out, "\nupper bounds for nodes on machines of their own, from these CPU times:")
-	for _, p := range profiles {
-		fmt.Fprintf(out, "  %5v clients: %.0f tx/s with 4 cores each, %.0f with 8, %.0f with 16\n", p.Shape,
-			p.estimate(4), p.estimate(8), p.estimate(16))
-	}
 }
