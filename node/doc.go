@@ -14,7 +14,7 @@
 // Other programs may import these. All other packages of this module may change with every release, and so may the
 // bridge (docs/COMPATIBILITY.md).
 //
-//	cmd/cli                     Main: a whole program for an application, with all modules
+//	cmd/cli                     Main: a whole program for an application
 //	cmd/cli/command             Main with a list of modules: cmd/cli/bridge, index, s3 and demo
 //	node/chain                  what an application sees
 //	node/apptest                tests for an application

@@ -7,8 +7,8 @@
 // /etc/shop and /var/lib/shop. shop.New() is a [chain.App]. If it has a method Messages, as with [chain.Handlers], each
 // message type has a command. If it is a [Commander], it has commands of its own.
 //
-// That program has all modules: the bridge, the index, the object store and the demo. One that lists its modules links
-// no library of the others:
+// That program has the modules bridge, index and s3. A program that lists its modules links no library of the
+// others:
 //
 //	func main() { command.Main("shop", []command.Module{index.Module{}}, shop.New()) }
 //
@@ -19,7 +19,6 @@ package cli
 import (
 	"github.com/baton-ha/baton/cmd/cli/bridge"
 	"github.com/baton-ha/baton/cmd/cli/command"
-	"github.com/baton-ha/baton/cmd/cli/demo"
 	"github.com/baton-ha/baton/cmd/cli/index"
 	"github.com/baton-ha/baton/cmd/cli/s3"
 	"github.com/baton-ha/baton/node/chain"
@@ -32,7 +31,7 @@ type Commander = command.Commander
 // of its application, newest first.
 func Main(name string, versions ...chain.App) { command.Main(name, Modules(), versions...) }
 
-// Modules returns all modules.
+// Modules returns the modules of [Main]. The demo is not among them: it would link a load generator into the program.
 func Modules() []command.Module {
-	return []command.Module{bridge.Module{}, index.Module{}, s3.Module{}, demo.Module{}}
+	return []command.Module{bridge.Module{}, index.Module{}, s3.Module{}}
 }

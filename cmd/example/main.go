@@ -3,7 +3,10 @@ package main
 
 import (
 	"github.com/baton-ha/baton/cmd/cli"
+	"github.com/baton-ha/baton/cmd/cli/command"
+	"github.com/baton-ha/baton/cmd/cli/demo"
 	"github.com/baton-ha/baton/cmd/example/shop"
 )
 
-func main() { cli.Main("shop", shop.New()) }
+// main adds the command demo to the usual modules. Your own program needs only cli.Main("shop", shop.New()).
+func main() { command.Main("shop", append(cli.Modules(), demo.Module{}), shop.New()) }

@@ -26,7 +26,7 @@ import (
 var version string
 
 // Main runs the command line of this process and exits. name is the name of the program. versions are the code versions
-// of its application, newest first. The program has only these modules; cli.Main has all.
+// of its application, newest first. The program has only these modules; cli.Main has the usual ones.
 func Main(name string, modules []Module, versions ...chain.App) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal ends the process immediately

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/cmd/cli"
+	"github.com/baton-ha/baton/cmd/cli/command"
+	"github.com/baton-ha/baton/cmd/cli/demo"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -16,7 +18,7 @@ const asBaton = "TEST_AS_BATON"
 // TestMain lets the test binary run as baton. The tests start it as the nodes and as the demo.
 func TestMain(m *testing.M) {
 	if os.Getenv(asBaton) != "" {
-		cli.Main("baton", chain.Ledger{})
+		command.Main("baton", append(cli.Modules(), demo.Module{}), chain.Ledger{})
 	}
 	if err := os.Setenv(asBaton, "1"); err != nil {
 		panic(err)
