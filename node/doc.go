@@ -1,6 +1,6 @@
 // Package node is one processor of an app-chain. It takes signed transactions and executes them into blocks while it
 // leads. A majority of the processors makes each block durable before it is signed. While another processor leads, this
-// one follows. Embed it with a [chain.App] of your own, or use the built-in ledger.
+// one follows. Package cmd/cli runs it with a [chain.App] of your own, or with the built-in ledger.
 //
 // # Promise
 //
@@ -9,21 +9,21 @@
 // honest, and nobody restores old disks or runs a second cluster with the key (node/docs/SAFETY.md). The final
 // answer to a transaction never changes, on any node.
 //
-// # Supported packages
+// # Compatibility
 //
-// Other programs may import these. All other packages of this module may change with every release, and so may the
-// bridge (docs/COMPATIBILITY.md).
+// Of this package 0.1.x keeps only [Worker], [ReadState], [ErrNoWork], and the field AppSection of [Config], which
+// tests set. The rest, with Node and Replica, may change in any release. These packages have the other names that it
+// keeps:
 //
-//	cmd/cli                     Main: a whole program for an application
-//	cmd/cli/command             Main with a list of modules: cmd/cli/bridge, index, s3 and demo
-//	node/chain                  what an application sees
-//	node/apptest                tests for an application
-//	node/modules/bridge/ledger  Withdraw, and the events of bridges; experimental
-//	node/client                 the client of the HTTP API; node/api has its types and errors
-//	blockstore/block            blocks, transactions and their signatures
-//	node                        a processor or a replica inside a program of your own, with the types of
-//	                            [Config] in node/settings, raftify/driver and raftify/core
-//	raftify                     the leader election alone
+//	cmd/cli          Main: a whole program for an application
+//	cmd/cli/command  Main with a list of modules: cmd/cli/index, s3 and demo
+//	node/chain       the half that an application sees; its documentation lists the names
+//	node/apptest     tests for an application
+//	node/client      the client of the HTTP API, with the types of node/api and blockstore/block in its signatures
+//	raftify          the leader election alone
+//
+// All other packages of this module may change in any release. So may all of the bridge, also its names in the packages
+// above (docs/COMPATIBILITY.md).
 //
 // # Structure
 //

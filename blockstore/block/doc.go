@@ -93,4 +93,9 @@
 //
 // [MaxPayloadBytes], [MaxBlockBytes], [MaxTxs] and [MaxStringBytes]. [New] panics when its caller exceeds them, and
 // Decode returns [ErrTooLarge].
+//
+// # Compatibility
+//
+// The bytes never change, but the Go names may. 0.1.x keeps only [ParseHash], [ErrKeyConflict], and the types that an
+// application or a client receives, without the methods that only nodes use.
 package block

@@ -7,4 +7,8 @@
 //
 // A block's JSON has everything that the block's hash covers. [Block.Verify] therefore needs only the processor's
 // public key.
+//
+// 0.1.x keeps the Go types that appear in the signatures of packages client and apptest, with their constants, and the
+// errors of verification. The other names are for the server, the admin socket or the bridge, and may change in any
+// release.
 package api

@@ -154,7 +154,7 @@ func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 }
 
 // Machine returns a machine on the network of a virtual cluster, for example for a replica. ip must not be in
-// 127.0.0.0/24, where the nodes are.
+// 127.0.0.0/24, where the nodes are. Machine is for the tests of baton itself, and may change in any release.
 func (c *Cluster) Machine(ip string) node.Machine {
 	return node.Machine{Net: c.net.NewHost(ip, netip.MustParseAddr(ip)), Disk: c.disk, Clock: simulated.NewClock(0)}
 }

@@ -40,4 +40,9 @@
 // # Concurrency
 //
 // A Client and a Sender are safe for concurrent use.
+//
+// # Compatibility
+//
+// 0.1.x keeps all names, and the types in their signatures. The exception are the methods for bridges, which are
+// experimental: Bridges, BridgeCount, Deposit, Statement, Withdrawal and Withdrawals.
 package client

@@ -60,6 +60,8 @@ func check(t *testing.T, file string, facts []string) {
 
 func TestConfigKeysAreKept(t *testing.T) {
 	facts := keys("config.json ", reflect.TypeFor[config.Config]())
+	ofBridge := regexp.MustCompile(`^config.json (bridges\[|keys\.(approver|bridge|listener|submitter):)`)
+	facts = slices.DeleteFunc(facts, ofBridge.MatchString) // the bridge is experimental
 	// No other package can import the types of these files.
 	for name, source := range map[string]string{
 		"raftify.json": "raftify/driver/configfile.go", "baton-validator": "cmd/validator/config.go",

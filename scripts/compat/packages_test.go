@@ -17,14 +17,52 @@ import (
 
 const module = "github.com/baton-ha/baton/"
 
-// The packages are those of the section "Supported packages" in node/doc.go.
+// free matches the names that 0.1 does not promise, although their package or their type is promised.
+var free = regexp.MustCompile(`^(` + strings.Join([]string{
+	// The bridge.
+	`node/api\.ReasonBridge`,
+	`node/chain\.(Context\.Call|Genesis\.Modules|Processor\.Bridge|PublicKey\.EVMAddress)`,
+	`node/client\.Client\.(Bridges|BridgeCount|Deposit|Statement|Withdrawals?)`,
+	// A program only lists a module, and package command calls its methods.
+	`cmd/cli/\w+\.Module\.\w+`,
+	// Members that only baton itself uses.
+	`node/api\.(Error\.(Body|ListBody|RetrySeconds)|Receipt\.AppendJSON|BlockEvents\.Stored|(Block|Header)\.Raw)`,
+	`node/apptest\.Cluster\.Machine`,
+	`node/chain\.(Amount\.AppendShort|SignerSet\.(Encode|Keys|Problem|Sorted))`,
+	`blockstore/block\.(\w+\.(Encode|Sign|(Append|Decode)Signatures)|Signers\.(Accept|Append|CheckGrant|Merge))`,
+}, "|") + `)$`)
+
+// isFree reports whether a name, such as node/chain.Context.Call, may change in any release.
+func isFree(name string) bool {
+	if member, ok := strings.CutPrefix(name, "node.Config."); ok {
+		return member != "AppSection" // a test sets it with apptest.Options.Node
+	}
+	return free.MatchString(name)
+}
+
+// documented returns a pattern for the names that the section "Compatibility" of a package's documentation links to.
+func documented(t *testing.T, dir string) string {
+	t.Helper()
+	_, section, _ := strings.Cut(read(t, "../../"+dir+"/doc.go"), "\n// # Compatibility\n")
+	section, _, _ = strings.Cut(section, "\n// # ")
+	var names []string
+	for _, link := range regexp.MustCompile(`\[(\w+)]`).FindAllStringSubmatch(section, -1) {
+		names = append(names, link[1])
+	}
+	return strings.Join(names, "|")
+}
+
+// The promised names are those of node/docs/COMPATIBILITY.md. Their signatures may use no other type of this module.
 func TestGoPackagesAreKept(t *testing.T) {
 	const all = ".*"
 	supported := map[string]string{
 		"cmd/cli": all, "cmd/cli/command": "Main|Module|Commander|Group.*",
 		"cmd/cli/index": "Module", "cmd/cli/s3": "Module", "cmd/cli/demo": "Module",
-		"node": all, "node/api": all, "node/apptest": all, "node/chain": all, "node/client": all,
-		"blockstore/block": all, "raftify": all,
+		"node": documented(t, "node"), "node/chain": documented(t, "node/chain"),
+		"node/apptest": all, "node/client": all, "raftify": all,
+		// These two also get the types that the signatures of the others use.
+		"node/api":         "Err(BadBlock|BadProof|BlockHash|BlockSignature|OtherChain|Unsigned)",
+		"blockstore/block": documented(t, "blockstore/block"),
 	}
 	args := []string{"list", "-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}"}
 	for path := range supported {
@@ -46,7 +84,7 @@ func TestGoPackagesAreKept(t *testing.T) {
 	packages := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
 		return os.Open(compiled[path])
 	})
-	s := surface{seen: map[types.Object]bool{}}
+	s := surface{seen: map[types.Object]bool{}, usedBy: map[types.Object]string{}}
 	for path, pattern := range supported {
 		pkg, err := packages.Import(module + path)
 		must(t, err)
@@ -57,13 +95,24 @@ func TestGoPackagesAreKept(t *testing.T) {
 			}
 		}
 	}
+	for used, user := range s.usedBy {
+		if !s.seen[used] {
+			t.Errorf("%s is promised, but uses %s, which is not", user, nameOf(used))
+		}
+	}
 	check(t, "testdata/go.txt", s.facts)
 }
 
-// surface collects declarations, and the types of their fields and aliases in other packages of the module.
+// surface collects the facts about the promised declarations.
 type surface struct {
-	facts []string
-	seen  map[types.Object]bool
+	facts  []string
+	seen   map[types.Object]bool   // the promised declarations
+	usedBy map[types.Object]string // for each type of this module in a promised signature, one name that uses it
+}
+
+// nameOf returns the name of a declaration with its directory, such as node/chain.Context.
+func nameOf(o types.Object) string {
+	return strings.TrimPrefix(o.Pkg().Path(), module) + "." + o.Name()
 }
 
 func (s *surface) add(format string, args ...any) {
@@ -71,16 +120,16 @@ func (s *surface) add(format string, args ...any) {
 }
 
 func (s *surface) addObject(o types.Object) {
-	if s.seen[o] || o.Pkg() == nil || !strings.HasPrefix(o.Pkg().Path(), module) {
+	name := nameOf(o)
+	if s.seen[o] || isFree(name) {
 		return
 	}
 	s.seen[o] = true
-	name := strings.TrimPrefix(o.Pkg().Path(), module) + "." + o.Name()
 	switch o := o.(type) {
 	case *types.TypeName:
 		if o.IsAlias() && !isInternal(o.Type()) {
 			s.add("%s = %s", name, typeText(types.Unalias(o.Type())))
-			s.follow(o.Type())
+			s.follow(name, o.Type())
 		} else {
 			s.addType(name, types.Unalias(o.Type()).(*types.Named))
 		}
@@ -90,8 +139,10 @@ func (s *surface) addObject(o types.Object) {
 			value = o.Val().ExactString()
 		}
 		s.add("%s const %s %s", name, typeText(o.Type()), value)
+		s.follow(name, o.Type())
 	default:
 		s.add("%s %s", name, typeText(o.Type()))
+		s.follow(name, o.Type())
 	}
 }
 
@@ -105,6 +156,9 @@ func (s *surface) addType(name string, t *types.Named) {
 		var methods []string
 		for m := range u.Methods() {
 			methods = append(methods, m.Name()+strings.TrimPrefix(typeText(m.Type()), "func"))
+			if m.Exported() {
+				s.follow(name, m.Type())
+			}
 		}
 		if !u.IsMethodSet() {
 			methods = []string{typeText(u)}
@@ -112,17 +166,20 @@ func (s *surface) addType(name string, t *types.Named) {
 		s.add("%s interface{%s}", head, strings.Join(methods, "; "))
 	default:
 		s.add("%s %s", head, typeText(u))
+		s.follow(name, u)
 	}
 	ofValue := types.NewMethodSet(t)
 	for m := range types.NewMethodSet(types.NewPointer(t)).Methods() {
-		if !m.Obj().Exported() {
+		member := name + "." + m.Obj().Name()
+		if !m.Obj().Exported() || isFree(member) {
 			continue
 		}
 		kind := "method"
 		if ofValue.Lookup(nil, m.Obj().Name()) == nil {
 			kind = "*method"
 		}
-		s.add("%s.%s %s%s", name, m.Obj().Name(), kind, strings.TrimPrefix(typeText(m.Type()), "func"))
+		s.add("%s %s%s", member, kind, strings.TrimPrefix(typeText(m.Type()), "func"))
+		s.follow(member, m.Type())
 	}
 }
 
@@ -133,9 +190,9 @@ func (s *surface) addFields(name string, t *types.Struct) {
 			if inner, ok := f.Type().Underlying().(*types.Struct); ok {
 				s.addFields(name, inner)
 			}
-		} else if f.Exported() {
-			s.add("%s.%s %s %s", name, f.Name(), typeText(f.Type()), reflect.StructTag(t.Tag(i)).Get("json"))
-			s.follow(f.Type())
+		} else if member := name + "." + f.Name(); f.Exported() && !isFree(member) {
+			s.add("%s %s %s", member, typeText(f.Type()), reflect.StructTag(t.Tag(i)).Get("json"))
+			s.follow(member, f.Type())
 		}
 	}
 }
@@ -143,12 +200,49 @@ func (s *surface) addFields(name string, t *types.Struct) {
 // isInternal reports whether other programs cannot import a type. Its members are then listed where they are visible.
 func isInternal(t types.Type) bool { return strings.Contains(types.Unalias(t).String(), "/internal/") }
 
-func (s *surface) follow(t types.Type) {
+// follow records the named types within t, which the promised name user has in its signature.
+func (s *surface) follow(user string, t types.Type) {
 	switch t := types.Unalias(t).(type) {
 	case *types.Named:
-		s.addObject(t.Obj())
+		s.use(user, t.Obj())
+		for arg := range t.TypeArgs().Types() {
+			s.follow(user, arg)
+		}
+	case *types.Signature:
+		s.follow(user, t.Params())
+		s.follow(user, t.Results())
+	case *types.Tuple:
+		for v := range t.Variables() {
+			s.follow(user, v.Type())
+		}
+	case *types.Struct:
+		for f := range t.Fields() {
+			s.follow(user, f.Type())
+		}
+	case *types.Map:
+		s.follow(user, t.Key())
+		s.follow(user, t.Elem())
 	case interface{ Elem() types.Type }:
-		s.follow(t.Elem())
+		s.follow(user, t.Elem())
+	}
+}
+
+// use records that a promised name uses a type. A type of package api or block becomes promised by that, together with
+// its constants. A type of any other package must be promised by name.
+func (s *surface) use(user string, used *types.TypeName) {
+	if used.Pkg() == nil || !strings.HasPrefix(used.Pkg().Path(), module) || s.usedBy[used] != "" {
+		return
+	}
+	s.usedBy[used] = user
+	if path := used.Pkg().Path(); path != module+"node/api" && path != module+"blockstore/block" {
+		return
+	}
+	s.addObject(used)
+	scope := used.Pkg().Scope()
+	for _, name := range scope.Names() {
+		if c, ok := scope.Lookup(name).(*types.Const); ok && c.Exported() && c.Type() == used.Type() {
+			s.addObject(c)
+		}
 	}
 }
 

@@ -1,5 +1,5 @@
 // Package bridge is the module for bridges to Ethereum: their section of the genesis file, the roles of a node, and the
-// commands bridge, devchain and tx withdraw.
+// commands bridge, devchain and tx withdraw. The bridge is experimental, and may change in any release.
 package bridge
 
 import (

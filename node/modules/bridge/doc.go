@@ -1,4 +1,5 @@
-// Package bridge has the roles that connect a chain with the contract of an external one. It is experimental.
+// Package bridge has the roles that connect a chain with the contract of an external one. It is experimental,
+// and may change in any release.
 //
 //	external chain --events--> listener  --attest-->  chain      a quorum of equal votes credits a deposit
 //	chain --open withdrawals--> approver --approve--> chain      a quorum of signatures makes a withdrawal ready

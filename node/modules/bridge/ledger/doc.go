@@ -1,5 +1,6 @@
 // Package ledger is the part of the bridge that runs on the chain: its messages, its state and its section of the
-// genesis file. It is a [chain.Module], and as pure as package chain.
+// genesis file. It is a [chain.Module], and as pure as package chain. Like all of the bridge it is experimental, and
+// may change in any release.
 //
 //	attest    listeners report the contract's events; a quorum executes them
 //	withdraw  a user opens a withdrawal; an App calls [Withdraw]
