@@ -16,7 +16,6 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/sender"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -27,8 +26,9 @@ import (
 // version begins.
 //
 // section is Config.AppSection. send signs one transaction with the key Config.AppKey, and returns when it is final.
-// Its messages are encoded by [chain.EncodeMessage]. After an error with the code unknown_outcome the transaction may
-// still become final; the next call first finds out. [ReadState] reads the state.
+// Its messages are encoded by [chain.EncodeMessage]. The errors are those of [client.Sender.Send]: after
+// [client.ErrUnknownOutcome] the transaction may still become final, and the next call first finds out. [ReadState]
+// reads the state.
 type Worker interface {
 	Work(ctx context.Context, section json.RawMessage,
 		send func(ctx context.Context, messages ...any) (api.Receipt, error)) error
@@ -80,8 +80,7 @@ type worker struct {
 	section json.RawMessage
 	log     zerolog.Logger
 	retry   time.Duration
-	sender  *sender.Sender
-	noKey   bool
+	sender  *client.Sender // nil without keys.app
 
 	node workNode
 	poll time.Duration // how often the version is checked
@@ -110,14 +109,13 @@ func (n *Node) awaitLease(ctx context.Context) (context.Context, error) {
 }
 
 func (n *Node) newWorker() *worker {
-	var key client.PrivateKey
+	w := &worker{
+		apps: n.cfg.Apps, section: n.cfg.AppSection, log: n.log, retry: workRetry, poll: versionPoll, node: n,
+	}
 	if n.cfg.AppKey != nil {
-		key = n.cfg.AppKey
+		w.sender = n.NewSender(n.cfg.AppKey)
 	}
-	return &worker{
-		apps: n.cfg.Apps, section: n.cfg.AppSection, log: n.log, retry: workRetry, poll: versionPoll,
-		sender: n.NewSender(key), node: n, noKey: key == nil,
-	}
+	return w
 }
 
 // workEnd is how long a node that stops waits for the application's work, whose context has ended.
@@ -137,7 +135,7 @@ func (w *worker) run(ctx context.Context) {
 	if !slices.ContainsFunc(w.apps, func(a chain.App) bool { _, ok := a.(Worker); return ok }) {
 		return
 	}
-	if w.noKey {
+	if w.sender == nil {
 		w.log.Warn().Msg("the application has a worker, which can send no transaction: set keys.app to a key file")
 	}
 	for {
@@ -172,6 +170,9 @@ func (w *worker) work(lease context.Context) {
 	wait.Sleep(ctx, w.retry)
 }
 
+// errNoAppKey is returned when a Worker sends a transaction on a node without keys.app.
+var errNoAppKey = errors.New("keys.app: the node has no key for these transactions")
+
 // sendFor returns the function with which the work of an App sends its messages.
 func (w *worker) sendFor(app chain.App) func(ctx context.Context, messages ...any) (api.Receipt, error) {
 	var logged sync.Once // the work may ignore the error
@@ -183,12 +184,11 @@ func (w *worker) sendFor(app chain.App) func(ctx context.Context, messages ...an
 				return api.Receipt{}, err
 			}
 		}
-		r, err := w.sender.Send(ctx, texts...)
-		if errors.Is(err, sender.ErrNoKey) {
-			err = fmt.Errorf("keys.app: %w", err)
-			logged.Do(func() { w.log.Error().Err(err).Msg("the application's work cannot send a transaction") })
+		if w.sender == nil {
+			logged.Do(func() { w.log.Error().Err(errNoAppKey).Msg("the application's work cannot send a transaction") })
+			return api.Receipt{}, errNoAppKey
 		}
-		return r, err
+		return w.sender.Send(ctx, texts...)
 	}
 }
 

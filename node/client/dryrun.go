@@ -42,11 +42,11 @@ func (s *Sender) DryRun(ctx context.Context, messages ...json.RawMessage) (DryRu
 	if err != nil {
 		return DryRun{}, err
 	}
-	chain, err := s.c.Chain(ctx)
+	chain, err := s.backend.Chain(ctx)
 	if err != nil {
 		return DryRun{}, fmt.Errorf("read chain: %w", err)
 	}
-	account, err := s.c.Account(ctx, id)
+	account, err := s.backend.Account(ctx, id)
 	if err != nil {
 		return DryRun{}, fmt.Errorf("read nonce: %w", err)
 	}
@@ -54,5 +54,5 @@ func (s *Sender) DryRun(ctx context.Context, messages ...json.RawMessage) (DryRu
 	if err != nil {
 		return DryRun{}, err
 	}
-	return s.c.DryRun(ctx, tx)
+	return s.backend.DryRun(ctx, tx)
 }

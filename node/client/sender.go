@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,8 +19,10 @@ import (
 // If other programs use the same key, Sender continues with the account's new nonce. On a cluster without old receipts
 // the call that meets a used nonce fails with receipt_gone first.
 type Sender struct {
-	c   *Client
-	key PrivateKey
+	backend Backend
+	key     PrivateKey
+	// rereads is true if each call of Send reads the nonce again, see [NewNodeSender].
+	rereads bool
 
 	sem chan struct{} // held while a transaction is sent; guards the fields below
 
@@ -34,7 +37,40 @@ type Sender struct {
 // NewSender returns a sender for key's account on the chain of [Client.Chain]. The first transaction reads the
 // account's nonce.
 func (c *Client) NewSender(key PrivateKey) *Sender {
-	return &Sender{c: c, key: key, sem: make(chan struct{}, 1)}
+	return &Sender{backend: c, key: key, sem: make(chan struct{}, 1)}
+}
+
+// Backend has the methods of [Client] that a [Sender] uses.
+type Backend interface {
+	Chain(ctx context.Context) (Chain, error)
+	Account(ctx context.Context, pub ed25519.PublicKey) (Account, error)
+	Submit(ctx context.Context, tx *block.Tx) (Receipt, error)
+	DryRun(ctx context.Context, tx *block.Tx) (DryRun, error)
+}
+
+// NewNodeSender returns a sender for code that runs inside a node, without the HTTP API. node.Submit makes one attempt,
+// and returns the API's error as an [*APIError].
+//
+// The sender reads the nonce before each transaction, because the same code uses the same key on the other nodes. With
+// an outdated nonce it could sign a transaction that another node has sent already, and would take the old receipt for
+// a new one.
+func NewNodeSender(node Backend, key PrivateKey) *Sender {
+	return &Sender{backend: singleAttempt{node}, key: key, rereads: true, sem: make(chan struct{}, 1)}
+}
+
+// singleAttempt gives the errors of one attempt the meanings of [Client.Submit].
+type singleAttempt struct{ Backend }
+
+func (s singleAttempt) Submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
+	receipt, err := s.Backend.Submit(ctx, tx)
+	switch classify(err) {
+	case notProposed:
+		err = fmt.Errorf("%w: %w", ErrUnavailable, err)
+	case unknown:
+		err = fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+	case final:
+	}
+	return receipt, err
 }
 
 // Transfer sends transfers as one transaction. The errors are those of [Sender.Send].
@@ -68,9 +104,12 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (Receipt
 			return Receipt{}, fmt.Errorf("earlier transaction %s: %w: %w", earlier.Hash(), errHeldBack, err)
 		}
 	}
-	chain, err := s.c.Chain(ctx)
+	chain, err := s.backend.Chain(ctx)
 	if err != nil {
 		return Receipt{}, fmt.Errorf("read chain: %w", err)
+	}
+	if s.rereads {
+		s.known = false
 	}
 	for {
 		if !s.known {
@@ -78,7 +117,7 @@ func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (Receipt
 			if err != nil {
 				return Receipt{}, err
 			}
-			account, err := s.c.Account(ctx, id)
+			account, err := s.backend.Account(ctx, id)
 			if err != nil {
 				return Receipt{}, fmt.Errorf("read nonce: %w", err)
 			}
@@ -132,7 +171,7 @@ func (s *Sender) Resolve(ctx context.Context) (Receipt, error) {
 
 // submit sends tx, which has nonce s.next, and updates the sender's state.
 func (s *Sender) submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
-	receipt, err := s.c.Submit(ctx, tx)
+	receipt, err := s.backend.Submit(ctx, tx)
 	switch {
 	case tx == s.pending && (IsCode(err, api.CodeMalformed) || IsCode(err, api.CodeWrongChain)):
 		// A node that cannot read the transaction does not know whether an earlier version has executed it.
@@ -173,7 +212,11 @@ func unknownIfUnavailable(ctx context.Context, err error) error {
 	if !errors.Is(err, ErrUnavailable) {
 		return err
 	}
-	return timeoutError(ctx.Err(), true, errors.New(err.Error()))
+	last := errors.New(err.Error()) // the result must not match ErrUnavailable
+	if ctx.Err() == nil {
+		return fmt.Errorf("%w: %w", ErrUnknownOutcome, last)
+	}
+	return timeoutError(ctx.Err(), true, last)
 }
 
 func (s *Sender) lock(ctx context.Context) error {

@@ -17,12 +17,10 @@ import (
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/catchup"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/reads"
-	"github.com/baton-ha/baton/node/internal/sender"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/submit"
 	"github.com/baton-ha/baton/node/settings"
@@ -183,14 +181,6 @@ func (b *Backend) ExecutedBlock(h block.Height) (block.Height, block.Hash, error
 		return 0, block.Hash{}, err
 	}
 	return h, hash, nil
-}
-
-// NewSender returns a sender of transactions of the key's account. key may be nil.
-func (b *Backend) NewSender(key client.PrivateKey) *sender.Sender {
-	return sender.New(sender.Config{
-		Key: key, Chain: client.Chain{ID: b.base.cfg.Genesis.ChainID, Genesis: b.base.Final.Genesis().Hash()},
-		Node: b.base.role.Node,
-	})
 }
 
 // Status returns the part of the status that is about the own chain. st is a final state.

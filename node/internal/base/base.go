@@ -33,7 +33,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/internal/reads"
-	"github.com/baton-ha/baton/node/internal/sender"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
@@ -88,7 +87,8 @@ type Role struct {
 	Node interface {
 		server.Backend
 		server.AdminBackend
-		sender.Node
+		// Submit submits a transaction, and returns when it is final.
+		Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
 	}
 	Follower catchup.Follower
 	Health   health.Source

@@ -12,7 +12,6 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/base"
-	"github.com/baton-ha/baton/node/internal/sender"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 )
@@ -23,7 +22,7 @@ type Node interface {
 	ExecutedChain
 	States
 	Started() <-chan struct{}
-	NewSender(key client.PrivateKey) *sender.Sender
+	NewSender(key client.PrivateKey) *client.Sender
 	AddService(base.Service) error
 }
 

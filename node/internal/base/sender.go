@@ -1,0 +1,30 @@
+package base
+
+import (
+	"context"
+	"crypto/ed25519"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// NewSender returns a sender of transactions of the key's account, which submits them to this node directly.
+func (b *Backend) NewSender(key client.PrivateKey) *client.Sender {
+	return client.NewNodeSender(senderBackend{b}, key)
+}
+
+// senderBackend is this node as a [client.Backend].
+type senderBackend struct{ *Backend }
+
+func (s senderBackend) Chain(context.Context) (client.Chain, error) {
+	return client.Chain{ID: s.base.cfg.Genesis.ChainID, Genesis: s.base.Final.Genesis().Hash()}, nil
+}
+
+func (s senderBackend) Account(ctx context.Context, pub ed25519.PublicKey) (api.Account, error) {
+	return s.Backend.Account(ctx, [32]byte(pub), false)
+}
+
+func (s senderBackend) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+	return s.base.role.Node.Submit(ctx, tx)
+}
