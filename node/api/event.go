@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
@@ -11,6 +12,9 @@ import (
 // ErrUnknownEvent is returned for an unknown type of event. Clients skip such events, because newer nodes may send new
 // types.
 var ErrUnknownEvent = errors.New("unknown event type")
+
+// StreamHeartbeat is the time between two comments with which a node shows that an event stream works.
+const StreamHeartbeat = 400 * time.Millisecond
 
 // EventType is the kind of an [Event].
 type EventType string

@@ -15,6 +15,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/hedge"
 )
 
 var (
@@ -65,7 +66,9 @@ type Options struct {
 	// Signers has the keys that sign blocks: chain.Genesis.Signers, or an earlier result of [Client.Signers]. Only the
 	// methods that verify need it.
 	Signers block.Signers
-	// Hedge is the time without an answer after which the request is also sent to the next node. The default is 3 s.
+	// Hedge is the time without an answer after which the request is also sent to the next node. It doubles with each
+	// further node. The default follows the latency that the client has seen, between 40 ms and 3 s. Before the first
+	// answer it is 250 ms.
 	Hedge time.Duration
 	// AttemptTimeout bounds the request to one node. It should exceed the 30 s after which a node answers
 	// unknown_outcome. The default is 40 s.
@@ -73,8 +76,9 @@ type Options struct {
 	// BackoffMin and BackoffMax bound the wait before a node is used again. The wait doubles each time, and up to half
 	// of it is random. The defaults are 100 ms and 3 s.
 	BackoffMin, BackoffMax time.Duration
-	// StreamSilence is the time without data after which an event stream counts as broken. The default is 30 s, which
-	// is three heartbeats of a node.
+	// StreamSilence is the time without data after which an event stream counts as broken. The default is 1.2 s, which
+	// is three heartbeats of a node. While no node's stream works, the time to connect doubles with each round,
+	// for slow networks and name servers.
 	StreamSilence time.Duration
 }
 
@@ -85,6 +89,10 @@ type Client struct {
 	signers knownSigners
 	chain   atomic.Pointer[Chain] // as reported by the nodes
 	next    atomic.Uint64         // index of the first node to use: the last one that gave a final answer
+
+	// Reads and writes have their own latencies: a slow disk delays only writes, and a large answer only reads.
+	readLatencies  hedge.Estimator
+	writeLatencies hedge.Estimator
 
 	gatherers map[string]*gatherer // by the URL to which they post; never changed
 }
@@ -112,11 +120,10 @@ func New(urls []string, opts Options) (*Client, error) {
 			c.gatherers[to] = &gatherer{client: c, url: to}
 		}
 	}
-	c.opts.Hedge = orDefault(opts.Hedge, 3*time.Second)
 	c.opts.AttemptTimeout = orDefault(opts.AttemptTimeout, 40*time.Second)
 	c.opts.BackoffMin = orDefault(opts.BackoffMin, 100*time.Millisecond)
 	c.opts.BackoffMax = max(orDefault(opts.BackoffMax, 3*time.Second), c.opts.BackoffMin)
-	c.opts.StreamSilence = orDefault(opts.StreamSilence, 30*time.Second)
+	c.opts.StreamSilence = orDefault(opts.StreamSilence, 3*api.StreamHeartbeat)
 	if c.opts.HTTP == nil {
 		c.opts.HTTP = DefaultHTTP()
 	}

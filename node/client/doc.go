@@ -9,7 +9,9 @@
 //
 //   - After a connection error, a truncated answer, 429 or 5xx, the client uses the next node immediately. It waits
 //     before it uses a node again, and respects Retry-After.
-//   - If a node does not answer for [Options.Hedge], the client also uses the next node. The first final answer counts.
+//   - If a node is silent for twice its usual latency ([Options.Hedge]), the client also uses the next node. The first
+//     receipt counts, and a rejection waits briefly for the other attempts. Later calls begin with the node that has
+//     answered. So keep one Client for all calls, and give it the addresses of all nodes.
 //   - If the context ends first, the error is [ErrUnavailable] (the transaction was not proposed) or
 //     [ErrUnknownOutcome] (it may or may not become final: submit the same transaction again).
 //

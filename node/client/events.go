@@ -24,9 +24,9 @@ import (
 const maxEventLine = 16 << 20
 
 // Events returns the events of the cluster until ctx or the loop ends. Blocks start at height from, or with the next
-// block if from is 0. They come in order, once and without gaps. When the stream of a node breaks, the client continues
-// with the next node after the last block. Other events are those of the current node, and are lost during an
-// interruption.
+// block if from is 0. They come in order, once and without gaps. When the stream of a node breaks or is silent, the
+// client continues with the next node after the last block. Other events are those of the current node, and are lost
+// during an interruption.
 //
 // The sequence yields an error only if a retry is pointless, and then ends.
 func (c *Client) Events(ctx context.Context, from block.Height) iter.Seq2[Event, error] {
@@ -72,11 +72,12 @@ func (c *Client) events(ctx context.Context, from block.Height, query string) it
 		if from > 0 {
 			r.setPosition(from - 1)
 		}
-		node := int(c.next.Load() % uint64(len(c.urls)))
-		failures := 0 // consecutive attempts without an event
+		node := int(c.next.Load())
+		failures := 0 // consecutive attempts without an event or a heartbeat
 		for ctx.Err() == nil {
 			r.progress = false
-			err := r.read(ctx, c.urls[node])
+			const mostDoublings = 5
+			err := r.read(ctx, c.urls[node], c.opts.StreamSilence<<min(failures/len(c.urls), mostDoublings))
 			switch {
 			case r.stopped || ctx.Err() != nil:
 				return
@@ -106,19 +107,34 @@ type eventReader struct {
 	query         string
 	yield         func(Event, error) bool
 	stopped       bool         // the loop has ended
-	progress      bool         // this connection had an event
+	progress      bool         // this connection had an event or a heartbeat
 	positionKnown bool         // last is valid; otherwise the sequence starts with the next block
 	last          block.Height // last yielded block, or the one before the first
 }
 
 func (r *eventReader) setPosition(last block.Height) { r.positionKnown, r.last = true, last }
 
-// read reads the stream of one node until it breaks. It returns nil only if the loop has ended.
-func (r *eventReader) read(ctx context.Context, base string) error {
+// watchedBody is the body of a stream whose request is cancelled by a timer. The timer runs only while the client waits
+// for the node, so neither a large event nor a slow loop of the caller counts as silence.
+type watchedBody struct {
+	body    io.Reader
+	timer   *time.Timer
+	silence time.Duration
+}
+
+func (w *watchedBody) Read(p []byte) (int, error) {
+	w.timer.Reset(w.silence)
+	defer w.timer.Stop()
+	return w.body.Read(p)
+}
+
+// read reads the stream of one node until it breaks or is silent. patience is the silence that is tolerated before the
+// first event or heartbeat. read returns nil only if the loop has ended.
+func (r *eventReader) read(ctx context.Context, base string, patience time.Duration) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	silence := time.AfterFunc(r.c.opts.StreamSilence, cancel)
-	defer silence.Stop()
+	timer := time.AfterFunc(patience, cancel)
+	defer timer.Stop()
 
 	header := http.Header{"Accept": {"text/event-stream"}}
 	if r.positionKnown {
@@ -136,16 +152,19 @@ func (r *eventReader) read(ctx context.Context, base string) error {
 		}
 		return apiError(resp, data)
 	}
-	lines := bufio.NewScanner(resp.Body)
+	body := &watchedBody{body: resp.Body, timer: timer, silence: patience}
+	lines := bufio.NewScanner(body)
 	lines.Buffer(nil, maxEventLine)
 	var id, typ string
 	var data []byte
 	for lines.Scan() {
-		silence.Reset(r.c.opts.StreamSilence)
 		line := lines.Bytes()
 		if len(line) == 0 {
 			if err := r.dispatch(id, api.EventType(typ), data); err != nil || r.stopped {
 				return err
+			}
+			if r.progress {
+				body.silence = r.c.opts.StreamSilence
 			}
 			id = ""
 			typ = ""
@@ -155,6 +174,8 @@ func (r *eventReader) read(ctx context.Context, base string) error {
 		field, value, _ := bytes.Cut(line, []byte(":"))
 		value = bytes.TrimPrefix(value, []byte(" "))
 		switch string(field) {
+		case "": // a comment, which nodes send as their heartbeat
+			r.progress = true
 		case "id":
 			id = string(value)
 		case "event":

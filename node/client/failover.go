@@ -7,13 +7,19 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/hedge"
 )
+
+// leastHedge is the shortest time without an answer after which the next node is asked. The third node is asked after
+// three times as long. That is still within an election at the fastest timing, when two nodes are cut off together.
+const leastHedge = 40 * time.Millisecond
 
 // target is the state of one node during a call.
 type target struct {
 	index   int
 	tries   int
 	busy    bool
+	sentAt  time.Time // of the newest attempt
 	readyAt time.Time // not used again before
 }
 
@@ -26,12 +32,15 @@ type result[T any] struct {
 
 // call is a request that is sent to one or more nodes until an answer is final. Only the goroutine of anyNode uses it.
 type call[T any] struct {
-	client  *Client
-	reads   bool // the request only reads
-	targets []*target
-	results chan result[T] // buffered for all targets, so that attempts never block
-	busy    int
+	client    *Client
+	reads     bool // the request only reads
+	latencies *hedge.Estimator
+	targets   []*target
+	results   chan result[T] // buffered for all targets, so that attempts never block
+	busy      int
 
+	// hedge is the time that the first node gets for its answer.
+	hedge time.Duration
 	// hedgeAt is when the next node is used although others are still busy.
 	hedgeAt time.Time
 	// maybeProposed is true once a node may have accepted the transaction.
@@ -48,11 +57,7 @@ func anyNode[T any](
 	running, cancel := context.WithCancel(ctx)
 	defer cancel() // cancels the remaining attempts
 
-	r := &call[T]{client: c, reads: reads, results: make(chan result[T], len(c.urls))}
-	first := int(c.next.Load() % uint64(len(c.urls)))
-	for i := range c.urls {
-		r.targets = append(r.targets, &target{index: (first + i) % len(c.urls)})
-	}
+	r := newCall[T](c, reads)
 	for ctx.Err() == nil {
 		next, wait := r.nextTarget()
 		if next != nil && wait <= 0 {
@@ -68,18 +73,38 @@ func anyNode[T any](
 		case <-ctx.Done():
 		case got := <-r.results:
 			if r.onResult(got) {
-				return got.value, r.finalError(got.err)
+				return r.conclude(got, cancel)
 			}
 		}
 	}
 	// The attempts end with ctx. One of them may still have a final answer.
 	for r.busy > 0 {
 		if got := <-r.results; r.onResult(got) {
-			return got.value, r.finalError(got.err)
+			return r.conclude(got, cancel)
 		}
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		// Otherwise a caller whose deadlines are shorter than the hedge would only ever ask the same silent node.
+		first := uint64(r.targets[0].index)
+		c.next.CompareAndSwap(first, (first+1)%uint64(len(c.urls)))
 	}
 	var zero T
 	return zero, timeoutError(ctx.Err(), r.maybeProposed, r.last)
+}
+
+// newCall returns a call that begins with the node that has answered last. The nodes that had failed before that answer
+// therefore come last.
+func newCall[T any](c *Client, reads bool) *call[T] {
+	r := &call[T]{client: c, reads: reads, latencies: &c.writeLatencies, results: make(chan result[T], len(c.urls))}
+	if reads {
+		r.latencies = &c.readLatencies
+	}
+	r.hedge = orDefault(c.opts.Hedge, r.latencies.Delay(leastHedge))
+	first := int(c.next.Load())
+	for i := range c.urls {
+		r.targets = append(r.targets, &target{index: (first + i) % len(c.urls)})
+	}
+	return r
 }
 
 // nextTarget returns the idle node that is used next and the time until then, or nil if all are busy. The order of
@@ -105,8 +130,11 @@ func (c *call[T]) nextTarget() (*target, time.Duration) {
 func (c *call[T]) start(ctx context.Context, t *target, attempt func(context.Context, string) (T, error)) {
 	t.busy = true
 	t.tries++
+	t.sentAt = time.Now()
+	// The more nodes are silent, the likelier it is that the whole cluster is slow. So each one doubles the wait.
+	const mostDoublings = 6
+	c.hedgeAt = t.sentAt.Add(c.hedge << min(c.busy, mostDoublings))
 	c.busy++
-	c.hedgeAt = time.Now().Add(c.client.opts.Hedge)
 	go func() {
 		ctx, cancel := context.WithTimeout(ctx, c.client.opts.AttemptTimeout)
 		defer cancel()
@@ -122,7 +150,6 @@ func (c *call[T]) onResult(got result[T]) bool {
 	c.busy--
 	switch classify(got.err) {
 	case final:
-		c.client.next.Store(uint64(t.index))
 		return true
 	case unknown:
 		c.maybeProposed = !c.reads
@@ -134,8 +161,38 @@ func (c *call[T]) onResult(got result[T]) bool {
 	return false
 }
 
-func (c *call[T]) finalError(err error) error {
-	return markEarlierAttempt(err, c.maybeProposed || c.busy > 0)
+// conclude returns the result of the call, given its first final answer. endAttempts cancels the open attempts.
+//
+// A refusal waits for the open attempts. Each node judges its own copy of a transaction, so the refusal is certain only
+// when the other nodes have refused it too (raftify/PROTOCOL.md, T3). And a node that is behind answers not_found where
+// a slower one has the data.
+func (c *call[T]) conclude(first result[T], endAttempts func()) (T, error) {
+	c.client.next.Store(uint64(first.target.index))
+	c.latencies.Observe(first.target.sentAt)
+	if first.err == nil {
+		return first.value, nil
+	}
+	late := time.AfterFunc(c.patienceAfter(first.target), endAttempts)
+	defer late.Stop()
+	for c.busy > 0 {
+		if got := <-c.results; c.onResult(got) && got.err == nil {
+			c.client.next.Store(uint64(got.target.index))
+			return got.value, nil
+		}
+	}
+	return first.value, markEarlierAttempt(first.err, c.maybeProposed)
+}
+
+// patienceAfter returns how long the open attempts may still take, now that one node has answered. Each gets as much
+// time as that node has needed, and the hedge on top.
+func (c *call[T]) patienceAfter(answered *target) time.Duration {
+	var laterBy time.Duration
+	for _, t := range c.targets {
+		if t.busy {
+			laterBy = max(laterBy, t.sentAt.Sub(answered.sentAt))
+		}
+	}
+	return laterBy + c.hedge
 }
 
 // markEarlierAttempt joins ErrEarlierAttempt to a rejection that depends on the state or on the node's program, if

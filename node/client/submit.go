@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,6 +61,7 @@ func (c *Client) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) 
 		req, err := newTxRequest(tx)
 		all[i] = &submission{request: req, final: err != nil, outcome: Outcome{Err: err}}
 	}
+	out := make([]Outcome, 0, len(txs))
 	for rest := all; len(rest) > 0; {
 		n, size := 0, 0
 		for n < len(rest) && fitsList(n, size, rest[n].request) {
@@ -67,13 +69,12 @@ func (c *Client) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) 
 			n++
 		}
 		l := &listCall{client: c, wait: wait, list: rest[:n]}
-		l.run(ctx)
+		out = append(out, l.run(ctx)...)
 		rest = rest[n:]
 	}
-	out := make([]Outcome, len(txs))
-	for i, s := range all {
-		if out[i] = s.outcome; s.outcome.Err != nil {
-			out[i] = Outcome{Err: fmt.Errorf("submit %s: %w", txs[i].Hash(), s.outcome.Err)}
+	for i, got := range out {
+		if got.Err != nil {
+			out[i].Err = fmt.Errorf("submit %s: %w", txs[i].Hash(), got.Err)
 		}
 	}
 	return out
@@ -83,7 +84,7 @@ func (c *Client) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) 
 type submission struct {
 	request       txRequest
 	outcome       Outcome // of the last attempt
-	final         bool    // outcome does not change any more
+	final         bool    // outcome is a receipt or a refusal: the transaction is not sent again
 	attempts      int     // that are running
 	maybeProposed bool
 }
@@ -97,20 +98,30 @@ type listCall struct {
 	list []*submission
 }
 
-// run returns when all submissions are final.
-func (l *listCall) run(ctx context.Context) {
-	_, _ = anyNode(ctx, l.client, false, l.attempt) // each submission has its own result
+// run returns the outcome of each submission.
+func (l *listCall) run(ctx context.Context) []Outcome {
+	// A list without a valid transaction has nothing to send.
+	if slices.ContainsFunc(l.list, func(s *submission) bool { return !s.final }) {
+		_, _ = anyNode(ctx, l.client, false, l.attempt) // each submission has its own result
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, s := range l.list {
-		if !s.final {
-			s.final = true
-			s.outcome.Err = timeoutError(ctx.Err(), s.maybeProposed, s.outcome.Err)
+	out := make([]Outcome, len(l.list))
+	for i, s := range l.list {
+		switch {
+		case !s.final:
+			out[i].Err = timeoutError(ctx.Err(), s.maybeProposed, s.outcome.Err)
+		case s.outcome.Err != nil:
+			out[i].Err = markEarlierAttempt(s.outcome.Err, s.maybeProposed || s.attempts > 0)
+		default:
+			out[i] = s.outcome
 		}
 	}
+	return out
 }
 
-// attempt sends the submissions that are not final to one node. It returns the error of one that is still not final.
+// attempt sends the submissions that are not final to one node. It returns the error of one that is still not final. If
+// all are final, it returns a refusal among them, so that anyNode waits for the other attempts, which may overturn it.
 func (l *listCall) attempt(ctx context.Context, base string) (struct{}, error) {
 	l.mu.Lock()
 	open := slices.DeleteFunc(slices.Clone(l.list), func(s *submission) bool { return s.final })
@@ -124,25 +135,36 @@ func (l *listCall) attempt(ctx context.Context, base string) (struct{}, error) {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var again error
+	failed := len(open) > 0
 	for i, s := range open {
 		s.attempts--
-		if s.final {
-			continue // another node was faster
-		}
-		s.outcome = outcomes[i]
-		switch classify(s.outcome.Err) {
-		case final:
-			s.final = true
-			s.outcome.Err = markEarlierAttempt(s.outcome.Err, s.maybeProposed || s.attempts > 0)
-			continue
-		case unknown:
-			s.maybeProposed = true
-		case notProposed:
-		}
-		again = s.outcome.Err
+		s.record(outcomes[i])
+		failed = failed && classify(outcomes[i].Err) != final
 	}
-	return struct{}{}, again
+	if failed {
+		return struct{}{}, outcomes[0].Err // this node has failed, whatever the others have answered
+	}
+	var refusal error
+	for _, s := range l.list {
+		if !s.final {
+			return struct{}{}, s.outcome.Err
+		}
+		refusal = cmp.Or(refusal, s.outcome.Err)
+	}
+	return struct{}{}, refusal
+}
+
+// record records the outcome of one attempt. A receipt replaces the refusal of another node, and nothing else replaces
+// a final outcome.
+func (s *submission) record(got Outcome) {
+	kind := classify(got.Err)
+	if kind == unknown {
+		s.maybeProposed = true
+	}
+	if !s.final || got.Err == nil {
+		s.outcome = got
+		s.final = kind == final
+	}
 }
 
 // txRequest is an encoded api.TxRequest.

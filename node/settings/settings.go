@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // Sections has all sections. Start from [Default].
@@ -42,7 +43,7 @@ func Default() Sections {
 			IdleTimeout:   2 * time.Minute,
 			SubmitTimeout: 30 * time.Second,
 			QueryTimeout:  10 * time.Second,
-			Heartbeat:     10 * time.Second,
+			Heartbeat:     api.StreamHeartbeat,
 		},
 		Limits: Limits{
 			BodyBytes:    maxBodyBytes,

@@ -75,6 +75,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	}
 	heartbeat := time.NewTicker(s.cfg.Heartbeat)
 	defer heartbeat.Stop()
+	wasReady := s.backend.Ready() == nil
 	for {
 		select {
 		case e, open := <-events:
@@ -92,6 +93,14 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) error {
 				return err
 			}
 		case <-heartbeat.C:
+			// A node that is cut off gets no more blocks, and its heartbeats would keep the reader from turning to
+			// another node. One check is not enough, because each election has a moment without a leader. A reader of the
+			// cluster's state stays: it is there to see such trouble.
+			ready := s.backend.Ready() == nil
+			if !ready && !wasReady && !watched {
+				return errStreamEnd
+			}
+			wasReady = ready
 			if err := st.heartbeat(); err != nil {
 				return err
 			}

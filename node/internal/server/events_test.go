@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -185,6 +186,22 @@ func TestEventsHeartbeatAndLimit(t *testing.T) {
 		_ = resp.Body.Close()
 		if resp.StatusCode == 200 {
 			return
+		}
+	}
+}
+
+// A node that is not ready sends the blocks that it has, and ends the stream. A reader of the cluster's state stays.
+func TestEventsEndWhileNotReady(t *testing.T) {
+	b := newBackend(2)
+	b.ready = errors.New("no contact with a leader")
+	base := serve(t, b, func(c *server.Config) { c.Heartbeat = 10 * time.Millisecond })
+	if a := do(t, "GET", base+"/v1/events?from=1", ""); a.status != 200 || strings.Count(a.body, "event: block") != 2 {
+		t.Errorf("got %d %q", a.status, a.body)
+	}
+	watcher := openEvents(t, base+"/v1/events?cluster=1", "")
+	for heartbeats := 0; heartbeats < 5; {
+		if strings.HasPrefix(watcher.chunk(), ":") {
+			heartbeats++
 		}
 	}
 }

@@ -1,0 +1,196 @@
+package client_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httptrace"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+)
+
+const (
+	ms     = time.Millisecond
+	silent = 1000 * time.Hour
+)
+
+// reply is how a node answers each request.
+type reply struct {
+	after  time.Duration
+	handle http.HandlerFunc
+}
+
+// timedNodes is a transport that plays the nodes a, b and c, in virtual time. node/sim has the same with whole nodes.
+type timedNodes struct {
+	mu      sync.Mutex
+	replies map[string]reply
+	asked   []string
+}
+
+// become sets the replies of a, b and c, and forgets the earlier requests.
+func (n *timedNodes) become(a, b, c reply) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.replies = map[string]reply{"a": a, "b": b, "c": c}
+	n.asked = nil
+}
+
+func (n *timedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
+	httptrace.ContextClientTrace(r.Context()).GotConn(httptrace.GotConnInfo{})
+	n.mu.Lock()
+	n.asked = append(n.asked, r.URL.Host)
+	reply := n.replies[r.URL.Host]
+	n.mu.Unlock()
+	select {
+	case <-time.After(reply.after):
+	case <-r.Context().Done():
+		return nil, r.Context().Err()
+	}
+	w := httptest.NewRecorder()
+	reply.handle(w, r)
+	return w.Result(), nil
+}
+
+func (n *timedNodes) wantAsked(t *testing.T, hosts ...string) {
+	t.Helper()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if !slices.Equal(n.asked, hosts) {
+		t.Errorf("asked %v, want %v", n.asked, hosts)
+	}
+}
+
+// warmClient returns a client with the default options that has seen answers within 5 ms.
+func warmClient(t *testing.T) (*client.Client, *timedNodes) {
+	t.Helper()
+	n := &timedNodes{}
+	n.become(reply{5 * ms, accept}, reply{}, reply{})
+	c, err := client.New([]string{"http://a", "http://b", "http://c"}, client.Options{HTTP: &http.Client{Transport: n}})
+	if err == nil {
+		_, err = c.Submit(t.Context(), numbered(1)[0])
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c, n
+}
+
+// submitters are the two ways to submit one transaction.
+var submitters = map[string]func(context.Context, *client.Client, *block.Tx) error{
+	"Submit": func(ctx context.Context, c *client.Client, tx *block.Tx) error {
+		_, err := c.Submit(ctx, tx)
+		return err
+	},
+	"SubmitAll": func(ctx context.Context, c *client.Client, tx *block.Tx) error {
+		return c.SubmitAll(ctx, []*block.Tx{tx}, api.WaitFinal)[0].Err
+	},
+}
+
+func TestHedgedCalls(t *testing.T) {
+	dead, good := reply{after: silent}, reply{5 * ms, accept}
+	rejects := func(after time.Duration) reply { return reply{after, refuse(422, api.CodeRejected)} }
+	for name, c := range map[string]struct {
+		a, b, c           reply
+		took              time.Duration
+		rejected, earlier bool
+		next              string // the node that is asked first afterwards
+	}{
+		"one silent node":       {a: dead, b: good, took: 45 * ms, next: "b"},
+		"two silent nodes":      {a: dead, b: dead, c: good, took: 125 * ms, next: "c"},
+		"a rejection at once":   {a: rejects(5 * ms), took: 5 * ms, rejected: true, next: "a"},
+		"a receipt comes later": {a: reply{60 * ms, accept}, b: rejects(5 * ms), took: 60 * ms, next: "a"},
+		"all reject slowly": {
+			a: rejects(2000 * ms), b: rejects(2000 * ms), c: rejects(2000 * ms), took: 2120 * ms, rejected: true,
+			next: "a",
+		},
+		"a rejection beside a silent node": {
+			a: dead, b: rejects(5 * ms), took: 85 * ms, rejected: true, earlier: true, next: "b",
+		},
+	} {
+		for way, submit := range submitters {
+			t.Run(name+", "+way, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					cl, nodes := warmClient(t)
+					nodes.become(c.a, c.b, c.c)
+					began := time.Now()
+					err := submit(t.Context(), cl, numbered(1)[0])
+					if took := time.Since(began); took != c.took {
+						t.Errorf("took %v, want %v", took, c.took)
+					}
+					if (err != nil) != c.rejected || errors.Is(err, client.ErrEarlierAttempt) != c.earlier {
+						t.Errorf("error %v", err)
+					}
+					nodes.become(good, good, good)
+					if err := submit(t.Context(), cl, numbered(1)[0]); err != nil {
+						t.Error(err)
+					}
+					nodes.wantAsked(t, c.next)
+				})
+			})
+		}
+	}
+}
+
+// A caller whose deadlines are shorter than the hedge gets away from a silent node, too.
+func TestShortDeadlines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, nodes := warmClient(t)
+		nodes.become(reply{after: silent}, reply{5 * ms, accept}, reply{})
+		if _, err := c.Submit(within(t, 20*ms), numbered(1)[0]); !errors.Is(err, client.ErrUnknownOutcome) {
+			t.Errorf("at the silent node: %v", err)
+		}
+		if _, err := c.Submit(within(t, 20*ms), numbered(1)[0]); err != nil {
+			t.Error(err)
+		}
+		nodes.wantAsked(t, "a", "b")
+	})
+}
+
+// The time that the caller spends on an event is no silence of the node.
+func TestSlowSubscriberKeepsItsStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		connections := 0
+		stream := roundTripper(func(r *http.Request) (*http.Response, error) {
+			connections++
+			body := io.MultiReader(bytes.NewBufferString(blocks(1)), untilCancelled{r.Context(), blocks(2)})
+			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(body)}, nil
+		})
+		c := newClient(t, func(o *client.Options) { o.HTTP = &http.Client{Transport: stream} }, "http://a")
+		for e, err := range c.Events(within(t, time.Hour), 1) {
+			if err != nil || e.Block.Height == 2 {
+				break
+			}
+			<-time.After(time.Minute)
+		}
+		if connections != 1 {
+			t.Errorf("%d connections", connections)
+		}
+	})
+}
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// untilCancelled returns a text for each read, until its request is cancelled.
+type untilCancelled struct {
+	request context.Context
+	text    string
+}
+
+func (u untilCancelled) Read(p []byte) (int, error) {
+	if err := u.request.Err(); err != nil {
+		return 0, err
+	}
+	return copy(p, u.text), nil
+}

@@ -1,0 +1,88 @@
+package hedge
+
+import (
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const ms = time.Millisecond
+
+// answer lets time pass, and then records so many answers with this latency.
+func (e *Estimator) answer(after time.Duration, count int, latency time.Duration) {
+	<-time.After(after)
+	for range count {
+		e.Observe(time.Now().Add(-latency))
+	}
+}
+
+func TestDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var e Estimator
+		want := func(when string, delay time.Duration) {
+			t.Helper()
+			if got := e.Delay(40 * ms); got != delay {
+				t.Errorf("%s: %v, want %v", when, got, delay)
+			}
+		}
+		steady := func(periods int, latency time.Duration) {
+			for range periods {
+				e.answer(period, 1, latency)
+			}
+		}
+		want("without an answer", Initial)
+		steady(1, time.Second)
+		want("after a slow first answer", 2*time.Second)
+		steady(3, 5*ms)
+		want("after three fast ones", 40*ms)
+		steady(samples, 5*ms)
+		for range 10 {
+			e.answer(300*ms, 500, 300*ms)
+			want("after a failover under load", 40*ms)
+			steady(50, 5*ms)
+		}
+		steady(outliers+1, 400*ms)
+		want("when the cluster has become slow", 800*ms)
+		steady(samples, 30*ms)
+		want("when it is faster again", 60*ms)
+		steady(outliers+1, time.Minute)
+		want("with a server that stalls on purpose", Longest)
+	})
+}
+
+// Whatever the distribution of the latencies is, few requests outlast the delay.
+func TestFewRequestsAreHedged(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	sometimesSlow := func(share float64) func() time.Duration {
+		return func() time.Duration {
+			if rng.Float64() < share {
+				return 200 * ms
+			}
+			return 5 * ms
+		}
+	}
+	for name, draw := range map[string]func() time.Duration{
+		"exponential":  func() time.Duration { return time.Duration(rng.ExpFloat64() * float64(100*ms)) },
+		"heavy tail":   func() time.Duration { return time.Duration(float64(10*ms) / (1 - rng.Float64())) },
+		"2 % are slow": sometimesSlow(0.02),
+		"4 % are slow": sometimesSlow(0.04),
+		"9 % are slow": sometimesSlow(0.09),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			const requests = 10_000
+			var e Estimator
+			hedged := 0
+			for range requests {
+				latency := draw()
+				if latency > e.Delay(40*ms) {
+					hedged++
+				}
+				e.answer(time.Second, 1, latency)
+			}
+			if hedged > requests/50 {
+				t.Errorf("%s: %d of %d requests are hedged", name, hedged, requests)
+			}
+		})
+	}
+}
