@@ -60,6 +60,9 @@ func (o *otherMembers) Peers() []statesync.Peer {
 	return append(o.members.Peers(ids), statesync.Sources(o.cfg.Sync.Sources)...)
 }
 
+// watchLeaderAfter is the age from which a request for a read index ends with a change of the leader.
+const watchLeaderAfter = 10 * time.Millisecond
+
 // ReadIndex gets the read index from the leader, which may be this node.
 func (o *otherMembers) ReadIndex(ctx context.Context) (block.Height, error) {
 	v := o.view.Load()
@@ -71,6 +74,13 @@ func (o *otherMembers) ReadIndex(ctx context.Context) (block.Height, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+	// A leader that has lost power or its network never answers. The request ends when this node stops following it, so
+	// that the caller can ask the next leader at once. Most answers come before the watch begins, which saves its cost.
+	watch := time.AfterFunc(watchLeaderAfter, func() {
+		o.view.Wait(ctx, func(now *replication.View) bool { return now.Leader != v.Leader })
+		cancel()
+	})
+	defer watch.Stop()
 	h, err := o.client.ReadIndex(ctx, v.Leader)
 	if err != nil {
 		return 0, fmt.Errorf("ask %s: %w", v.Leader, err)

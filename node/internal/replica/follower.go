@@ -112,12 +112,13 @@ func (f *follower) run(ctx context.Context) {
 	}
 }
 
-// fetch extends the chain by the blocks of a range. It ends early without an error when a snapshot is installed.
+// fetch extends the chain by the first blocks of a range. It ends early without an error when a snapshot is installed.
 func (f *follower) fetch(ctx context.Context, from, to block.Height) error {
-	for b, err := range f.source.Blocks(ctx, from, to) {
-		if err != nil {
-			return err
-		}
+	blocks, err := f.source.NextBlocks(ctx, from, to)
+	if err != nil {
+		return err
+	}
+	for _, b := range blocks {
 		if more, err := f.extend(ctx, b); err != nil || !more {
 			return err
 		}

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// viewPatience is how long a processor may be silent, or without a leader, before the replica turns to another one.
+	// viewPatience is how long a processor may be silent before the replica turns to another one.
 	viewPatience = time.Second
 	// viewRetry is the pause after all processors have failed.
 	viewRetry = 100 * time.Millisecond
@@ -47,7 +47,7 @@ type upstream struct {
 func newUpstream(urls []string, chain client.Chain, http *http.Client) (*upstream, error) {
 	u := &upstream{each: map[string]*client.Client{}}
 	quick := client.Options{
-		HTTP: http, Chain: chain, Hedge: 200 * time.Millisecond, AttemptTimeout: indexTimeout,
+		HTTP: http, Chain: chain, AttemptTimeout: indexTimeout,
 		BackoffMin: 10 * time.Millisecond,
 		BackoffMax: 200 * time.Millisecond, StreamSilence: viewPatience,
 	}
@@ -96,13 +96,14 @@ func (r *Replica) watchAll(ctx context.Context) {
 	}
 }
 
-// watch reads the events of a processor until that is silent, or without a leader, for viewPatience. It returns false
-// if the processor was of no use.
+// watch reads the events of a processor until that is silent for viewPatience, or has no leader in two views in a row.
+// It returns false if the processor was of no use.
 func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	patience := time.AfterFunc(viewPatience, cancel)
 	defer patience.Stop()
+	hadLeader := true
 	for e, err := range r.upstream.each[url].ClusterEvents(ctx) {
 		if refusal, _ := errors.AsType[*api.Error](err); client.RefusesToken(err) {
 			r.upstream.refusal.Store(refusal) // the monitor reports it
@@ -112,14 +113,22 @@ func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
 			r.log.Warn().Err(err).Str("upstream", url).Msg("a processor gives no events")
 			return false
 		}
-		if e.Cluster != nil && e.Cluster.Leader != "" {
+		r.receive(e)
+		if e.Cluster == nil {
+			continue
+		}
+		hasLeader := e.Cluster.Leader != ""
+		if !hasLeader && !hadLeader {
+			break // an election is shorter than the time between two views, so this processor is probably cut off
+		}
+		hadLeader = hasLeader
+		if hasLeader {
 			patience.Reset(viewPatience)
 			if !useful {
 				r.upstream.txs.Prefer(url) // so that the events of its transactions arrive here
 			}
 			useful = true
 		}
-		r.receive(e)
 	}
 	return useful
 }
@@ -131,10 +140,12 @@ func (r *Replica) receive(e api.Event) {
 		r.follower.want(e.Block.Height)
 	case e.Cluster != nil:
 		v := &view{Cluster: *e.Cluster, at: time.Now(), highest: e.Cluster.Height}
+		// Only a new leader is preferred. A dead one stays in the views for a while, and must not be asked first again.
+		newLeader := v.Leader != r.upstream.view().Leader
 		for i := range v.Members {
 			m := &v.Members[i]
 			v.highest = max(v.highest, m.Height)
-			if m.ID == v.Leader {
+			if newLeader && m.ID == v.Leader {
 				r.upstream.reads.Prefer(m.API)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"iter"
 	"net/url"
+	"slices"
 	"sync"
 	"time"
 
@@ -116,48 +117,84 @@ const nextPeerAfter = 200 * time.Millisecond
 // faults, without waiting long for any of them, and returns the first valid answer. Members answer without their
 // limits.
 func (c *Client) UrgentBlock(ctx context.Context, h block.Height) (block.Final, error) {
+	got, err := c.fetchHedged(ctx, c.fastestFirst(nil), nextPeerAfter, h, h)
+	if err != nil {
+		return block.Final{}, err
+	}
+	return got.blocks[0], nil
+}
+
+// leastHedge is the shortest time for which NextBlocks waits for a peer. A client of a replica waits for that after a
+// failover, and for two peers if both are cut off.
+const leastHedge = 20 * time.Millisecond
+
+// NextBlocks returns the first blocks of a range, at least one, for a node that follows the chain while its clients
+// wait. They are verified as by [Client.Blocks]. It begins with the peer that has answered last, and asks the next one
+// too if that takes unusually long. So a peer that has lost power costs one short wait.
+func (c *Client) NextBlocks(ctx context.Context, from, to block.Height) ([]block.Final, error) {
+	c.learnKeysOnce(ctx)
+	peers := c.fastestFirst(nil)
+	if i := slices.Index(peers, c.followed.Load()); i > 0 {
+		peers = slices.Concat(peers[i:], peers[:i])
+	}
+	peers = slices.DeleteFunc(peers, func(s *source) bool { return s.pauseLeft(time.Now()) > 0 && s.isBanned() })
+	got, err := c.fetchHedged(ctx, peers, c.followLatencies.Delay(leastHedge), from, to)
+	if err != nil {
+		return nil, err
+	}
+	c.followed.Store(got.source)
+	c.followLatencies.Observe(got.sentAt)
+	return got.blocks, nil
+}
+
+// fetched is the answer of one peer.
+type fetched struct {
+	source *source
+	sentAt time.Time
+	blocks []block.Final
+	err    error
+}
+
+// fetchHedged returns the first valid answer for a range. It asks the peers in their order: the next one when a peer
+// has failed, or has not answered within delay.
+func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Duration, from, to block.Height,
+) (fetched, error) {
 	var requests sync.WaitGroup
 	defer requests.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	type result struct {
-		got []block.Final
-		err error
-	}
-	peers := c.fastestFirst(nil)
-	results := make(chan result, len(peers))
+	results := make(chan fetched, len(peers))
 	ask := func(s *source) {
 		req := blockRequest{path: pathBlocks}
 		if s.Member {
 			req.path = pathRepair
 		}
-		got, err := c.fetchVerified(ctx, s, req, h, h, block.Hash{})
-		if err != nil {
-			err = fmt.Errorf("%s: %w", s.Name, err)
-		}
-		results <- result{got, err}
+		got := fetched{source: s, sentAt: time.Now()}
+		got.blocks, got.err = c.fetchVerified(ctx, s, req, from, to, block.Hash{})
+		c.recordResult(ctx, s, got.err)
+		results <- got
 	}
-	err := fmt.Errorf("fetch block %d: %w", h, ErrNoPeer)
+	err := fmt.Errorf("fetch block %d: %w", from, ErrNoPeer)
 	for waiting := 0; waiting+len(peers) > 0; {
 		var next <-chan time.Time // never, if all were asked
 		if len(peers) > 0 {
 			s := peers[0]
 			peers = peers[1:]
-			waiting = waiting + 1
-			next = time.After(nextPeerAfter)
+			waiting++
+			next = time.After(delay)
 			requests.Go(func() { ask(s) })
 		}
 		select {
-		case r := <-results:
-			if r.err == nil {
-				return r.got[0], nil
+		case got := <-results:
+			if got.err == nil {
+				return got, nil
 			}
 			waiting--
-			err = fmt.Errorf("%w; %w", err, r.err)
+			err = fmt.Errorf("%w; %s: %w", err, got.source.Name, got.err)
 		case <-next:
 		}
 	}
-	return block.Final{}, err
+	return fetched{}, err
 }
 
 // Blocks yields the final blocks of a range in ascending order. Each block is signed by the processor and links to its

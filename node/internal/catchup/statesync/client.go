@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/hedge"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -120,6 +121,9 @@ type Client struct {
 	progress      progress
 	sizes         sizes
 	peak          int // most tasks that the last transfer had at a time, for tests
+
+	followed        atomic.Pointer[source] // has given the last answer of NextBlocks
+	followLatencies hedge.Estimator        // of NextBlocks
 
 	askedForKeys atomic.Bool
 	keysMu       sync.Mutex
