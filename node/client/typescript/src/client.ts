@@ -203,10 +203,11 @@ export class Client<A extends Application = Untyped> {
       for (const value of [values ?? []].flat())
         query.append(name, typeof value === 'string' ? value : stringify(value));
     }
-    const compare = () =>
+    const compare = (round: number) =>
       this.#nodes.agree<{ text: string; height: string | null }>(
         {
           once: true,
+          round,
           ask: async (node, signal) => {
             const response = await this.#nodes.request(`${node}/v1/app/${path}?${query}`, signal);
             return { text: await textOf(response), height: response.headers.get('Baton-Height') };
@@ -219,7 +220,7 @@ export class Client<A extends Application = Untyped> {
     // Honest nodes disagree if a block came between their answers. Then all are asked for one new state. A node begins
     // to keep such states when it is asked for one, so the first time may fail.
     for (let round = 0; !signal.aborted; round++) {
-      const [answer] = await compare().catch((e) => (round > 0 && hasCode(e, 'gone') ? [] : Promise.reject(e)));
+      const [answer] = await compare(round).catch((e) => (round > 0 && hasCode(e, 'gone') ? [] : Promise.reject(e)));
       if (answer) return parse(answer.text);
       if (round > 1) await pause(signal, backoffMs(round - 1));
       query.set('at_height', `${(await this.#verifier.newestEvents(signal)).at}`);

@@ -3,7 +3,7 @@
 import { accountOf } from './accounts.js';
 import { zeroHash } from './bytes.js';
 import { UnavailableError, check, outcomeOf, verifying } from './errors.js';
-import { child, pause, within } from './http.js';
+import { type Frame, child, pause, within } from './http.js';
 import { parseKeepingSource, sourceOf } from './json.js';
 import { type Nodes, backoffMs } from './nodes.js';
 import { type BlockEvents, eventsHash } from './proofs.js';
@@ -38,21 +38,20 @@ type Selection = { position: Position; events: BlockEvents['events'] };
 /** A browser has six connections to a node, and the stream takes one. */
 const blocksAtOnce = 4;
 /** Three heartbeats of a node. */
-const deadStreamMs = 30_000;
+const deadStreamMs = 1200;
+/** How long a node may take to send events that a proof has shown. */
+const catchUpMs = 1000;
 /** Bounds the requests for one proof or one block. The stream tries again after it. */
 const stepMs = 60_000;
 
-/** Yields the events of each block that has any, from a height on. */
-async function* blocksOf(
-  nodes: Nodes,
-  node: string,
-  from: number,
-  signal: AbortSignal,
-): AsyncGenerator<BlockEvents, void> {
-  for await (const { event, data } of nodes.frames(`${node}/v1/events?app=1&from=${from}`, signal)) {
+/** Yields the events of each block that has any. */
+async function* blocksOf(node: string, frames: AsyncGenerator<Frame, never>): AsyncGenerator<BlockEvents, void> {
+  for await (const { event, data } of frames) {
     if (event === 'app') yield await verifying(node, () => parseKeepingSource(data!));
   }
 }
+
+const allEvents = (node: string, from: number) => `${node}/v1/events?app=1&from=${from}`;
 
 /** One sequence of events, over many connections. */
 export class EventStream {
@@ -63,6 +62,8 @@ export class EventStream {
   #failures = 0;
   /** How often a node has been too slow since then. Each time the next one gets more time. */
   #timeouts = 0;
+  /** Connections in a row that have had neither an event nor a heartbeat. */
+  #silent = 0;
 
   constructor(
     readonly nodes: Nodes,
@@ -109,13 +110,33 @@ export class EventStream {
       return { height: Math.min(newest.at, (from ?? Infinity) - 1), hash: newest.hash };
     const [hash] = await this.nodes.agree<string>(
       {
-        ask: async (node, signal) => (await blocksOf(this.nodes, node, from, signal).next()).value!.previous_hash,
+        ask: async (node, signal) => {
+          const frames = this.nodes.frames(allEvents(node, from), signal, () => Infinity); // agree asks other nodes
+          return (await blocksOf(node, frames).next()).value!.previous_hash;
+        },
         key: JSON.stringify,
         refuted: () => true,
       },
       signal,
     );
     return { height: from - 1, hash };
+  }
+
+  /**
+   * Yields the entries of a stream, and throws when its heartbeats stop. While no node's stream works, the time to
+   * connect doubles with each round over the nodes, for slow networks and name servers.
+   */
+  async *#frames(url: string, signal: AbortSignal): AsyncGenerator<Frame, never> {
+    const rounds = Math.floor(this.#silent++ / this.nodes.order.length);
+    let silenceMs = deadStreamMs * 2 ** Math.min(rounds, 5);
+    const frames = this.nodes.frames(url, signal, () => silenceMs);
+    yield (await frames.next()).value; // only the position, which a node sends at once
+    for (;;) {
+      const { value } = await frames.next();
+      this.#silent = 0;
+      silenceMs = deadStreamMs;
+      yield value;
+    }
   }
 
   #select(block: BlockEvents): BlockEvents['events'] {
@@ -129,7 +150,7 @@ export class EventStream {
   }
 
   async *#verified(node: string, signal: AbortSignal): AsyncGenerator<Event> {
-    const blocks = blocksOf(this.nodes, node, this.#position!.height + 1, signal);
+    const blocks = blocksOf(node, this.#frames(allEvents(node, this.#position!.height + 1), signal));
     const readAhead = () => {
       const read = blocks.next();
       read.catch(() => {}); // it is awaited later, or never
@@ -145,7 +166,7 @@ export class EventStream {
         check(!announced || newest.height > last.height, 'it sends events that the chain does not have'),
       );
       while (last.height < newest.height) {
-        if (!(await pause(signal, this.nodes.hedgeMs * 2 ** this.#timeouts, next))) {
+        if (!(await pause(signal, catchUpMs * 2 ** this.#timeouts, next))) {
           this.#timeouts++;
           throw new UnavailableError(`${node} does not send the newest events`);
         }
@@ -189,9 +210,7 @@ export class EventStream {
       ...types.map((t) => ['type', t]),
     ]);
     if (account) query.set('account', account);
-    const stream = this.nodes.frames(`${node}/v1/events?${query}`, signal);
-    for (let next = stream.next(); await pause(signal, deadStreamMs, next); next = stream.next()) {
-      const { id, event, data } = (await next).value;
+    for await (const { id, event, data } of this.#frames(`${node}/v1/events?${query}`, signal)) {
       const height = Number(id);
       if (!(height > this.#position!.height)) continue;
       const block: BlockEvents | undefined = event === 'app' ? parseKeepingSource(data!) : undefined;

@@ -101,12 +101,25 @@ export interface Frame {
   data?: string;
 }
 
-/** Yields the entries of a stream. It throws when the stream ends, and drops an incomplete entry. */
-export async function* frames(url: string, signal: AbortSignal, token?: string): AsyncGenerator<Frame, never> {
+/**
+ * Yields the entries of a stream. It throws when the stream ends, and drops an incomplete entry. It also throws when it
+ * has waited `silenceMs()` for the next bytes. The caller then ends the request with the signal.
+ */
+export async function* frames(
+  url: string,
+  signal: AbortSignal,
+  silenceMs: () => number,
+  token?: string,
+): AsyncGenerator<Frame, never> {
+  async function inTime<T>(next: Promise<T>): Promise<T> {
+    check(await pause(undefined, silenceMs(), next), 'the stream is silent');
+    return next;
+  }
+  const body = pieces(await inTime(request(url, signal, token)));
   let frame: Frame = {};
   let rest = '';
-  for await (const piece of pieces(await request(url, signal, token))) {
-    const lines = piece.split('\n');
+  for (let piece = await inTime(body.next()); !piece.done; piece = await inTime(body.next())) {
+    const lines = piece.value.split('\n');
     lines[0] = rest + lines[0];
     rest = lines.pop()!;
     check(rest.length <= maxAnswerChars, 'an event is too large');

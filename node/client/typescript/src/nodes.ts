@@ -9,6 +9,7 @@ import {
   outcomeOf,
   refusesToken,
 } from './errors.js';
+import { Estimator } from './hedge.js';
 import { type Frame, child, frames, pause, request, textOf, within } from './http.js';
 import { parse } from './json.js';
 import type { Transaction } from './types.js';
@@ -25,7 +26,10 @@ export interface NodeOptions {
   token?: string;
   /** Receives each false or old answer that the client has refused. The default is console.warn. */
   onLie?(lie: VerificationError): void;
-  /** The time without an answer after which the next node is asked too. The default is 3000. */
+  /**
+   * The time without an answer after which the next node is asked too. It doubles with each silent node. The default
+   * follows the latency that the client has seen, between 40 and 3000. Before the first answer it is 250.
+   */
   hedgeMs?: number;
 }
 
@@ -38,6 +42,11 @@ export interface Question<T> {
   single?: boolean;
   /** Give up when all nodes were asked and disagree. Otherwise they are asked again. */
   once?: boolean;
+  /**
+   * How often the caller has given up already. Each time doubles the wait for a node. Otherwise a fast liar could keep
+   * a slow honest node from ever being heard.
+   */
+  round?: number;
   /** Reports whether an answer cannot be honest, given the agreeing ones. */
   refuted?(value: T, agreed: T[]): boolean;
   /** The transaction that `ask` sends. */
@@ -48,6 +57,9 @@ export interface Question<T> {
 interface Target<T> {
   node: string;
   tries: number;
+  /** When the newest attempt began, and how long it took until its answer. */
+  sentAt: number;
+  tookMs: number;
   /** When the running attempt counts as slow. Undefined while none runs. */
   slowAt?: number;
   readyAt: number;
@@ -68,7 +80,10 @@ export class Nodes {
   /** The nodes that have agreed last come first. */
   order: string[];
   readonly witnesses: number;
-  readonly hedgeMs: number;
+  readonly #hedgeMs: number | undefined;
+  /** Reads and writes have their own latencies: a slow disk delays only writes, and a large answer only reads. */
+  readonly #reads = new Estimator();
+  readonly #writes = new Estimator();
   readonly #token: string | undefined;
   readonly #onLie: (lie: VerificationError) => void;
 
@@ -84,7 +99,7 @@ export class Nodes {
     ];
     this.witnesses = options.witnesses ?? Math.min(2, this.order.length);
     check(this.witnesses >= 1 && this.witnesses <= this.order.length, 'there must be a node, and one for each witness');
-    this.hedgeMs = options.hedgeMs ?? 3000;
+    this.#hedgeMs = options.hedgeMs;
     this.#onLie = options.onLie ?? console.warn;
     this.#token = options.token;
     check(!this.#token || /^[!-~]+$/.test(this.#token), 'a token is one word of ASCII characters');
@@ -99,8 +114,8 @@ export class Nodes {
     return parse(await textOf(await this.request(url, signal), maxChars));
   }
 
-  frames(url: string, signal: AbortSignal): AsyncGenerator<Frame, never> {
-    return frames(url, signal, this.#token);
+  frames(url: string, signal: AbortSignal, silenceMs: () => number): AsyncGenerator<Frame, never> {
+    return frames(url, signal, silenceMs, this.#token);
   }
 
   /** Passes a failure to onLie if it is a lie. An exception there does not end the call. */
@@ -114,8 +129,9 @@ export class Nodes {
    */
   async agree<T>(q: Question<T>, parent: AbortSignal): Promise<T[]> {
     const { signal, end } = child(parent);
-    const targets: Target<T>[] = this.order.map((node) => ({ node, tries: 0, readyAt: 0 }));
+    const targets: Target<T>[] = this.order.map((node) => ({ node, tries: 0, sentAt: 0, tookMs: 0, readyAt: 0 }));
     const running = new Set<Promise<unknown>>();
+    const hedgeMs = (this.#hedgeMs ?? this.#latenciesOf(q).delayMs()) * 2 ** (q.round ?? 0);
     let lastFailure: unknown;
     try {
       while (!signal.aborted) {
@@ -123,10 +139,16 @@ export class Nodes {
         const groups = answered.map((t) => answered.filter((other) => other.answer!.key === t.answer!.key));
         const lacks = (group: Target<T>[]) =>
           (q.single && !group[0]?.answer!.refusal ? 1 : this.witnesses) - group.length;
-        const agreed = groups.find((group) => lacks(group) <= 0);
-        if (agreed) return this.#conclude(q, agreed, targets);
-
+        const enough = groups.filter((group) => lacks(group) <= 0);
+        const agreed = enough.find((group) => !group[0].answer!.refusal) ?? enough[0];
         const now = performance.now();
+        if (agreed) {
+          const patienceMs = agreed[0].answer!.refusal ? refusalWaitsUntil(agreed, targets, hedgeMs) - now : 0;
+          if (patienceMs <= 0) return this.#conclude(q, agreed, targets);
+          await pause(signal, patienceMs, Promise.race(running));
+          continue;
+        }
+
         const disagree = groups.some((group) => group.length < answered.length);
         const awaited = targets.map((t) => t.slowAt ?? 0).filter((slowAt) => slowAt > now);
         if (disagree && q.once && awaited.length === 0 && targets.every((t) => t.tries > 0)) return [];
@@ -135,6 +157,8 @@ export class Nodes {
         const idle = targets.filter((t) => t.slowAt === undefined && (!t.answer || disagree));
         const next = wanted ? idle.sort((a, b) => a.readyAt - b.readyAt)[0] : undefined;
         if (next && next.readyAt <= now) {
+          // The more nodes are silent, the likelier it is that the whole cluster is slow. So each one doubles the wait.
+          next.slowAt = now + hedgeMs * 2 ** (running.size - awaited.length);
           const attempt = this.#attempt(q, next, signal).then((failure) => {
             lastFailure = failure ?? lastFailure;
             running.delete(attempt);
@@ -147,6 +171,7 @@ export class Nodes {
     } finally {
       end();
     }
+    this.#preferAnswering(targets);
     const cause = lastFailure ?? parent.reason;
     // A node that has the bytes can submit them, whatever it has answered.
     if (q.transaction && targets.some((t) => t.tries > 0)) throw new UnknownOutcomeError(q.transaction, cause);
@@ -156,7 +181,7 @@ export class Nodes {
   /** Asks one node and records its answer. Returns the failure, if there is no answer. */
   async #attempt<T>(q: Question<T>, t: Target<T>, parent: AbortSignal): Promise<unknown> {
     t.tries++;
-    t.slowAt = performance.now() + this.hedgeMs;
+    t.sentAt = performance.now();
     let failure: unknown;
     try {
       const value = await within(parent, attemptMs, (signal) => q.ask(t.node, signal));
@@ -169,13 +194,25 @@ export class Nodes {
       this.report(e);
     }
     t.slowAt = undefined;
+    t.tookMs = performance.now() - t.sentAt;
     t.readyAt = performance.now() + backoffMs(t.tries, failure);
     return failure;
   }
 
+  #latenciesOf<T>(q: Question<T>): Estimator {
+    return q.transaction ? this.#writes : this.#reads;
+  }
+
+  /** Makes this the order of the next questions, except that the nodes which were asked in vain come last. */
+  #preferAnswering<T>(targets: Target<T>[]): void {
+    const failed = targets.filter((t) => t.tries > 0 && !t.answer);
+    this.order = [...targets.filter((t) => !failed.includes(t)), ...failed].map((t) => t.node);
+  }
+
   #conclude<T>(q: Question<T>, agreed: Target<T>[], targets: Target<T>[]): T[] {
     const others = targets.filter((t) => !agreed.includes(t));
-    this.order = [...agreed, ...others].map((t) => t.node);
+    this.#preferAnswering([...agreed, ...others]);
+    this.#latenciesOf(q).observe(Math.max(...agreed.map((t) => t.tookMs)));
     const { refusal } = agreed[0].answer!;
     if (refusal) {
       const elsewhere = !!q.transaction && targets.some((t) => mayHaveTransaction(t) || t.answer?.value);
@@ -196,3 +233,15 @@ export class Nodes {
 }
 
 const mayHaveTransaction = (t: Target<unknown>) => t.mayHaveTransaction || t.slowAt !== undefined;
+
+/**
+ * Returns until when a refusal waits for the running attempts, or -Infinity if there are none. Each node judges its own
+ * copy of a transaction, so the refusal is certain only when they have refused it too. An attempt gets as much time as
+ * the refusing nodes have needed, and the hedge on top.
+ */
+function refusalWaitsUntil(refusing: Target<unknown>[], targets: Target<unknown>[], hedgeMs: number): number {
+  const running = targets.filter((t) => t.slowAt !== undefined);
+  if (running.length === 0) return -Infinity;
+  const sentAt = Math.max(...[...running, ...refusing].map((t) => t.sentAt));
+  return sentAt + Math.max(...refusing.map((t) => t.tookMs)) + hedgeMs;
+}

@@ -1,0 +1,123 @@
+// The client's timing, in virtual time against models of nodes. node/sim tests the Go client against whole nodes.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ApiError } from '../dist/errors.js';
+import { EventStream } from '../dist/events.js';
+import { Nodes } from '../dist/nodes.js';
+
+const urls = [1, 2, 3, 4, 5].map((i) => `http://node${i}`);
+const never = new Promise(() => {});
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const forever = new AbortController().signal;
+
+/** Runs a test in virtual time, which jumps to the next timer whenever nothing else can run. */
+async function inVirtualTime(t, run) {
+  let now = 0;
+  const timers = new Set();
+  t.mock.method(performance, 'now', () => now);
+  t.mock.method(globalThis, 'setTimeout', (fire, ms) => {
+    const timer = { fire, at: now + Math.max(ms, 0) };
+    timers.add(timer);
+    return timer;
+  });
+  t.mock.method(globalThis, 'clearTimeout', (timer) => timers.delete(timer));
+  let over = false;
+  const result = run().finally(() => (over = true));
+  result.catch(() => {}); // it is returned below
+  for (await new Promise(setImmediate); !over; await new Promise(setImmediate)) {
+    const next = [...timers].reduce((a, b) => (b.at < a.at ? b : a));
+    timers.delete(next);
+    now = next.at;
+    next.fire();
+  }
+  t.mock.restoreAll();
+  return result;
+}
+
+/** A client with the default options. `answer(node)` models the cluster. */
+class User {
+  nodes = new Nodes({ nodes: urls });
+  asked = [];
+  answer = () => sleep(5);
+
+  /** Submits a transaction, and returns how long that took. */
+  async submit() {
+    const began = performance.now();
+    const ask = (node) => (this.asked.push(node), this.answer(node));
+    await this.nodes.agree({ transaction: {}, ask }, forever);
+    return performance.now() - began;
+  }
+
+  async warmUp(calls = 20) {
+    for (let i = 0; i < calls; i++) await Promise.all([this.submit(), sleep(100)]);
+    this.asked = [];
+  }
+}
+
+const subsets = [...urls.map((a) => [a]), ...urls.flatMap((a, i) => urls.slice(i + 1).map((b) => [a, b]))];
+
+for (const [name, electionMs, boundMs] of [
+  ['followers', 0, 300],
+  ['the leader', 360, 450],
+  ['the leader, with a timing of 10 and 100 ms', 140, 200],
+]) {
+  test(`one or two silent nodes: ${name}`, (t) =>
+    inVirtualTime(t, async () => {
+      for (const silent of subsets) {
+        const user = new User();
+        await user.warmUp();
+        const elected = sleep(electionMs);
+        user.answer = (node) => (silent.includes(node) ? never : elected.then(() => sleep(5)));
+        const took = await user.submit();
+        assert.ok(took <= boundMs, `${took} ms without ${silent}`);
+        user.asked = [];
+        assert.equal(await user.submit(), 5);
+        assert.equal(user.asked.length, 2);
+      }
+    }));
+}
+
+for (const [name, latencyMs] of Object.entries({
+  'a round trip of 150 ms': () => 350,
+  'a slow disk': (i) => 5 + ((i * 7919) % 200),
+})) {
+  test(`no storm with ${name}`, (t) =>
+    inVirtualTime(t, async () => {
+      const user = new User();
+      user.answer = () => sleep(latencyMs(user.asked.length));
+      await user.warmUp();
+      for (let i = 0; i < 200; i++) await user.submit();
+      assert.ok(user.asked.length <= 2 * 200 * 1.05, `${user.asked.length} requests to two witnesses for 200 calls`);
+    }));
+}
+
+test('a refusal waits for the other attempts, and reports those that stay open', (t) =>
+  inVirtualTime(t, async () => {
+    const user = new User();
+    await user.warmUp();
+    const refuse = (ms) => sleep(ms).then(() => Promise.reject(new ApiError(409, 'bad_nonce', 'too high')));
+    user.answer = () => refuse(2000);
+    await assert.rejects(user.submit(), { code: 'bad_nonce', earlierAttempt: false });
+    const [dead] = user.nodes.order;
+    user.answer = (node) => (node === dead ? never : refuse(5));
+    await assert.rejects(user.submit(), { code: 'bad_nonce', earlierAttempt: true });
+  }));
+
+test('a stream goes on within 3 s after two silent nodes', (t) =>
+  inVirtualTime(t, async () => {
+    const entry = (height) =>
+      `id: ${height}\nevent: app\ndata: {"height":${height},"events":[{"type":"x","fields":{}}]}\n\n`;
+    t.mock.method(globalThis, 'fetch', async (url) => {
+      const { origin, searchParams } = new URL(url);
+      if (origin === urls[1]) return never;
+      const from = Number(searchParams.get('from'));
+      const text = `id: ${from - 1}\n\n${entry(from)}`; // then the node is silent, too
+      return new Response(new ReadableStream({ start: (stream) => stream.enqueue(new TextEncoder().encode(text)) }));
+    });
+    const events = new EventStream(new Nodes({ nodes: urls }), undefined, { from: 1, verify: false }).run();
+    assert.equal((await events.next()).value.height, 1);
+    const began = performance.now();
+    assert.equal((await events.next()).value.height, 2);
+    assert.ok(performance.now() - began <= 3000);
+    await events.return();
+  }));
