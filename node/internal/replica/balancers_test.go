@@ -145,6 +145,47 @@ func TestBalancersRepeatNoTransaction(t *testing.T) {
 	}
 }
 
+// A replica takes a transaction, and its machine loses power: it answers nothing, and closes no connection. HAProxy's
+// health check must end the request, without sending it to the other replica. The file's timeout would take a minute.
+func TestHAProxyEndsRequestsOfASilentReplica(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	w := makeWorld(t, 1, false)
+	var posts atomic.Int64
+	var addrs [2]string
+	for i := range addrs {
+		var dead atomic.Bool
+		replica := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodPost {
+				posts.Add(1)
+				dead.Store(true)
+			}
+			if dead.Load() {
+				<-t.Context().Done()
+			}
+		}))
+		t.Cleanup(replica.Close)
+		addrs[i] = replica.Listener.Addr().String()
+	}
+	haproxy := balancers["haproxy"]
+	url := balance(t, haproxy.file, addrs, w.host, haproxy.fill, haproxy.command...)
+	w.until("the balancer serves", func() bool { return serves(url) })
+	began := time.Now()
+	//nolint:noctx // this test's own server
+	resp, err := (&http.Client{Timeout: 30 * time.Second}).Post(url+"/v1/transactions", "", strings.NewReader("{}"))
+	t.Logf("the request has ended after %v", time.Since(began))
+	if err == nil {
+		_ = resp.Body.Close()
+	}
+	if os.IsTimeout(err) || err == nil && resp.StatusCode < http.StatusInternalServerError {
+		t.Errorf("the client got %v, %v", resp, err)
+	}
+	if n := posts.Load(); n != 1 {
+		t.Errorf("the replicas got the transaction %d times", n)
+	}
+}
+
 // load sends transactions and reads through url, and calls kill in the middle. The Go client repeats the transactions.
 // Each read is sent once. None may fail.
 func (w *world) load(url string, kill func()) {
