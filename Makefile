@@ -131,6 +131,9 @@ sim: ## other seeds of the simulators (SEEDS=FROM-TO; SIMFLAGS='-for 60s -log')
 	$(NODESIM) -run '^Test(SameCourse|Simulation)$$' -seeds '$(SEEDS)' $(SIMFLAGS)
 	BATON_SIM_SEEDS='$(SEEDS)' $(GO) test -count=1 -timeout 0 -run '^TestSimulation$$' -v ./node/sim/protocol
 
+sim-failover: ## the longest wait of any client in 1,000 faults, in virtual time
+	$(GO) test -timeout 0 -count=1 -run '^Test(FailoverOf|NoStorm)' -v ./node/sim -faults 100
+
 LONG ?= 10m
 sim-long: ## record runs of all simulators, from a clean commit; a changed core begins new records (LONG=10m for each)
 	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./raftify/raftifytest -long $(LONG)

@@ -27,13 +27,15 @@ import (
 
 const ms = time.Millisecond
 
-// lab is a cluster of three whole nodes with exact round trips and fsyncs, in which computing takes no time unless a
-// test says so. Its clients are beside their nodes.
+// lab is a cluster of whole nodes with exact round trips and fsyncs, in which computing takes no time unless a test
+// says so. The clients of its own methods are beside their nodes.
 type lab struct {
 	*cluster
 	t    *testing.T
 	rng  *rand.Rand
 	work map[*machine]*atomic.Int64 // nanoseconds for each transaction
+	// slowDisk is the mean of a random time that each fsync takes in addition, in nanoseconds.
+	slowDisk atomic.Int64
 
 	accounts sync.Mutex
 	idle     []*account
@@ -48,20 +50,26 @@ type account struct {
 // labFsync is the time for each fsync of a journal.
 const labFsync = 2 * ms
 
-type timedDisk struct{ *simulated.Disk }
+type timedDisk struct {
+	*simulated.Disk
+	lab *lab
+}
 
 func (d timedDisk) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
 	f, err := d.Disk.OpenReadWrite(name, c, o...)
 	if err == nil && path.Base(name) == "journal" {
-		f = timedFile{f}
+		f = timedFile{f, d.lab}
 	}
 	return f, err
 }
 
-type timedFile struct{ vfs.File }
+type timedFile struct {
+	vfs.File
+	lab *lab
+}
 
 func (f timedFile) SyncData() error {
-	<-time.After(labFsync)
+	<-time.After(labFsync + time.Duration(rand.ExpFloat64()*float64(f.lab.slowDisk.Load())))
 	return f.File.SyncData()
 }
 
@@ -70,30 +78,38 @@ type work struct {
 	Padding string `json:"padding"`
 }
 
-// inLab runs a test on a cluster whose nodes are a round trip apart. tune may be nil.
+// inLab runs a test on three nodes that are a round trip apart. tune may be nil.
 func inLab(t *testing.T, roundTrip time.Duration, tune func(*node.Config), test func(*lab)) {
+	t.Helper()
+	inLabWith(t, Options{Seed: 1, Plan: &Plan{Nodes: 3}, Tune: tune}, nil, roundTrip, test)
+}
+
+// inLabWith is inLab with the seed, the machines and the tuning of o. fund has the balances of the genesis file.
+func inLabWith(t *testing.T, o Options, fund map[string]uint64, roundTrip time.Duration, test func(*lab)) {
 	t.Helper()
 	if testing.Short() || raceEnabled {
 		t.Skip("too long for -short and -race")
 	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, err := newCluster(Options{Seed: 1, Plan: &Plan{Nodes: 3}, Tune: func(cfg *node.Config) {
+		tune := o.Tune
+		o.Tune = func(cfg *node.Config) {
 			cfg.State = settings.Default().State
 			if tune != nil {
 				tune(cfg)
 			}
-		}}, nil)
+		}
+		c, err := newCluster(o, fund)
 		if err != nil {
 			t.Fatal(err)
 		}
-		l := &lab{cluster: c, t: t, rng: rand.New(rand.NewPCG(1, 9)), work: map[*machine]*atomic.Int64{}}
+		l := &lab{cluster: c, t: t, rng: rand.New(rand.NewPCG(o.Seed, 9)), work: map[*machine]*atomic.Int64{}}
 		defer l.close()
-		for _, m := range c.machines {
+		for _, m := range c.all() {
 			l.install(m)
 			l.distance(m, roundTrip)
 		}
-		for _, m := range c.machines {
+		for _, m := range c.all() {
 			m.start()
 		}
 		l.await(time.Minute, "a cluster", c.settled())
@@ -116,15 +132,18 @@ func (l *lab) install(m *machine) {
 		return nil
 	}))
 	m.apps = []chain.App{a}
+	if m.config == nil {
+		return // a replica waits for no fsync
+	}
 	m.open = func(p *process) (server, error) {
 		cfg := p.configure(*m.config)
-		cfg.Machine.Disk = timedDisk{p.disk}
+		cfg.Machine.Disk = timedDisk{p.disk, l}
 		return node.New(cfg)
 	}
 }
 
 func (l *lab) close() {
-	for _, m := range l.machines {
+	for _, m := range l.all() {
 		l.work[m].Store(0)
 		m.kill(false)
 	}

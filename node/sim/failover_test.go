@@ -1,0 +1,306 @@
+package sim
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/sim/simulated"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+var faultsOfEachKind = flag.Int("faults", 3, "how often TestFailoverOfClients causes each kind of fault")
+
+// outage is a kind of fault.
+type outage struct {
+	name string
+	// ofLeader is true if the leader is hit, and otherwise a follower.
+	ofLeader bool
+	// begin causes the fault, and returns the function that ends it.
+	begin func(s *shop, victim *machine) (end func())
+}
+
+var (
+	leaderOutages = []outage{
+		{"the leader loses power", true, (*shop).cutPower},
+		{"the leader is cut off", true, (*shop).isolate},
+		{"the leader is on the small side", true, (*shop).split},
+	}
+	followerOutages = []outage{
+		{"a follower loses power", false, (*shop).cutPower},
+		{"a follower is cut off", false, (*shop).isolate},
+	}
+	restarts = []outage{
+		{"the leader restarts", true, (*shop).restart},
+		{"a follower restarts", false, (*shop).restart},
+	}
+)
+
+func (s *shop) victimOf(o outage) *machine {
+	if o.ofLeader {
+		return s.leader()
+	}
+	return s.besides(s.leader())[s.rng.IntN(len(s.machines)-1)]
+}
+
+func (*shop) cutPower(m *machine) func() {
+	m.kill(true)
+	return m.start
+}
+
+func (s *shop) isolate(m *machine) func() { return s.partition(m) }
+
+func (s *shop) split(m *machine) func() {
+	return s.partition(m, s.besides(m)[s.rng.IntN(len(s.machines)-1)])
+}
+
+// partition cuts some processors off from the others. In half of the cases the users and the replicas still reach them.
+func (s *shop) partition(side ...*machine) (heal func()) {
+	var others []string
+	for _, m := range s.machines {
+		if !slices.Contains(side, m) {
+			others = append(others, m.id)
+		}
+	}
+	if s.rng.IntN(2) == 0 {
+		others = append(others, usersHost)
+		for _, m := range s.replicas {
+			others = append(others, m.id)
+		}
+	}
+	cut := func(on bool) {
+		for _, m := range side {
+			for _, other := range others {
+				s.connect(m.id, other, func(r *simulated.Route) { r.Cut = on })
+			}
+		}
+	}
+	cut(true)
+	return func() { cut(false) }
+}
+
+// restart stops a node in order and starts it again, while the calls go on.
+func (s *shop) restart(m *machine) (wait func()) {
+	var restarting sync.WaitGroup
+	restarting.Go(func() {
+		if err := m.stop(); err != nil {
+			s.t.Errorf("%s stops: %v", m.id, err)
+		}
+		<-time.After(200 * ms)
+		m.start()
+	})
+	return restarting.Wait
+}
+
+// suffer causes one fault under load, and returns the users with their longest waits. The users and the replicas are
+// new, and run for two seconds first. Otherwise they would see a fault every few seconds, and would rightly take such
+// delays for the normal speed of this cluster.
+func (s *shop) suffer(o outage) (users []*user, victim *machine) {
+	for _, m := range s.replicas {
+		if err := m.stop(); err != nil {
+			s.t.Fatal(err)
+		}
+		m.start()
+	}
+	s.await(time.Minute, "a healthy cluster", s.settled())
+	users = s.newUsers()
+	defer closeAll(users)
+	s.serve(users, 2*time.Second)
+	for _, u := range users {
+		u.Prefer("http://" + u.first.apiAddr())
+		u.mu.Lock()
+		u.longest = 0 // only the calls that are open now, and later ones, count
+		u.mu.Unlock()
+	}
+
+	victim = s.victimOf(o)
+	end := o.begin(s, victim)
+	s.serve(users, 600*ms)
+	s.open.Wait()
+	end()
+	return users, victim
+}
+
+func fastTiming(cfg *node.Config) {
+	timing := driver.TimingOf(1)
+	timing.Heartbeat = 10 * ms
+	timing.MinElection = 100 * ms
+	cfg.Raftify.Timing = new(driver.ShortLease(timing))
+}
+
+// TestFailoverOfClients bounds the longest wait of any client, in 99 of 100 faults. `make sim-failover` runs it with
+// 1,000 faults, and prints the table of PERFORMANCE.md.
+func TestFailoverOfClients(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		tune    func(*node.Config)
+		outages []outage
+		bound   time.Duration
+	}{
+		{"default timing", nil, leaderOutages, 450 * ms},
+		{"timing 10 and 100 ms", fastTiming, leaderOutages, 200 * ms},
+		{"default timing", nil, followerOutages, 300 * ms},
+		{"default timing", nil, restarts, 50 * ms},
+	} {
+		for i, o := range c.outages {
+			t.Run(o.name+", "+c.name, func(t *testing.T) {
+				inShop(t, uint64(i+1), ms, c.tune, func(s *shop) {
+					var waits latencies
+					for range *faultsOfEachKind {
+						users, victim := s.suffer(o)
+						waits.all = append(waits.all, longestWait(users))
+						if !o.ofLeader {
+							s.checkBystanders(users, victim)
+						}
+					}
+					s.t.Logf("%d faults: median %v, worst %v", len(waits.all), waits.percentile(50),
+						waits.percentile(100))
+					// Rounded up, so that no fault of a short run is left out.
+					s.atMost("99th percentile", waits.all[(len(waits.all)*99+99)/100-1], c.bound)
+				})
+			})
+		}
+	}
+}
+
+func longestWait(users []*user) (longest time.Duration) {
+	for _, u := range users {
+		longest = max(longest, u.longest)
+	}
+	return longest
+}
+
+// checkBystanders checks that the users of the other processors have not noticed the fault of a follower. A replica may
+// have been using that follower.
+func (s *shop) checkBystanders(users []*user, victim *machine) {
+	for _, u := range users[:len(s.machines)] {
+		if u.first != victim && u.longest > 20*ms {
+			s.t.Errorf("the user of %s waited %v for %s", u.first.id, u.longest, victim.id)
+		}
+	}
+}
+
+// Without a fault the clients send at most 5 % more requests than they have calls.
+func TestNoStorm(t *testing.T) {
+	steady := func(s *shop, users []*user) {
+		s.serve(users, 10*time.Second)
+		s.open.Wait()
+	}
+	for name, c := range map[string]struct {
+		roundTrip time.Duration
+		load      func(*shop, []*user)
+	}{
+		"steady load": {ms, steady},
+		"far away":    {150 * ms, steady},
+		"slow disks": {ms, func(s *shop, users []*user) {
+			s.slowDisk.Store(int64(50 * ms))
+			steady(s, users)
+		}},
+		"full load": {ms, (*shop).saturate},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inShop(t, 1, c.roundTrip, nil, func(s *shop) {
+				users := s.newUsers()
+				defer closeAll(users)
+				c.load(s, users) // the clients have been running for a while
+				s.calls.Store(0)
+				s.requests.Store(0)
+				c.load(s, users)
+				calls, requests := s.calls.Load(), s.requests.Load()
+				s.t.Logf("%d requests for %d calls, longest wait %v", requests, calls, longestWait(users))
+				if requests > calls+calls/20 {
+					s.t.Error("that is more than 5 % too many")
+				}
+			})
+		})
+	}
+}
+
+// saturate keeps a payment of each account open for three seconds, on nodes that can execute 1,000 a second.
+func (s *shop) saturate(users []*user) {
+	for _, m := range s.machines {
+		s.work[m].Store(int64(ms))
+	}
+	end := time.Now().Add(3 * time.Second)
+	var all sync.WaitGroup
+	for i := range payers {
+		all.Go(func() {
+			for time.Now().Before(end) {
+				s.call(users[i%len(users)], true)
+			}
+		})
+	}
+	all.Wait()
+}
+
+// A stream of events goes on at another node within 3 s, without a gap or a repeat.
+func TestFailoverOfStreams(t *testing.T) {
+	cutReplica := outage{"a replica is cut off", false, func(s *shop, _ *machine) func() {
+		s.links(s.replicas[0], func(r *simulated.Route) { r.Cut = true })
+		return func() { s.links(s.replicas[0], func(r *simulated.Route) { r.Cut = false }) }
+	}}
+	for i, o := range slices.Concat(leaderOutages, followerOutages, restarts, []outage{cutReplica}) {
+		t.Run(o.name, func(t *testing.T) {
+			inShop(t, uint64(i+1), ms, nil, func(s *shop) {
+				var longest time.Duration
+				for range max(*faultsOfEachKind/3, 1) {
+					longest = max(longest, s.longestSilence(o))
+				}
+				s.atMost("longest time without a block", longest, 3*time.Second)
+			})
+		})
+	}
+}
+
+// longestSilence causes one fault that outlasts the bound, and returns the longest time for which a subscriber received
+// no block.
+func (s *shop) longestSilence(o outage) time.Duration {
+	s.await(time.Minute, "a healthy cluster", s.settled())
+	payers := s.newUsers()[:len(s.machines)]
+	defer closeAll(payers)
+	subscribers := s.newUsers()[:len(s.machines)]
+	for i := range s.replicas {
+		subscribers = append(subscribers, s.newUser(s.replicas, i))
+	}
+	defer closeAll(subscribers)
+	ctx, cancel := context.WithCancel(context.Background())
+	var reading sync.WaitGroup
+	for _, u := range subscribers {
+		from := s.running().Latest(ctx) + 1
+		reading.Go(func() { s.subscribe(ctx, u, from) })
+	}
+	s.serve(payers, 500*ms)
+	end := o.begin(s, s.victimOf(o))
+	s.serve(payers, 4*time.Second)
+	cancel()
+	reading.Wait()
+	s.open.Wait()
+	end()
+	return longestWait(subscribers)
+}
+
+// subscribe reads blocks until ctx ends, and records the longest time without one.
+func (s *shop) subscribe(ctx context.Context, u *user, next block.Height) {
+	last := time.Now()
+	for e, err := range u.Events(ctx, next) {
+		if err == nil && e.Block != nil && e.Block.Height != next {
+			err = fmt.Errorf("block %d instead of block %d", e.Block.Height, next)
+		}
+		if err != nil {
+			s.t.Errorf("the subscriber of %s: %v", u.first.id, err)
+			return
+		}
+		if e.Block != nil {
+			next++
+			u.longest = max(u.longest, time.Since(last))
+			last = time.Now()
+		}
+	}
+	u.longest = max(u.longest, time.Since(last))
+}
