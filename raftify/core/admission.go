@@ -31,11 +31,16 @@ type AdmissionState uint8
 
 // The states of an admission.
 const (
-	// may join, also after a removal, and is promoted although there are MaxVoters; becomes AdmissionMember then
+	// AdmissionInvited lets a node join, also after a removal. The state becomes AdmissionMember when the node has
+	// joined.
 	AdmissionInvited AdmissionState = iota + 1
-	AdmissionMember                 // joined by invitation, and may join again with an empty directory
-	AdmissionNoVote                 // an operator took its vote: is not promoted automatically
-	AdmissionRemoved                // was removed: may join only after another invitation
+	// AdmissionMember is an initial member, or a node that has joined by invitation. It is promoted although there are
+	// MaxVoters, and may join again with an empty directory.
+	AdmissionMember
+	// AdmissionNoVote is a node whose vote an operator has taken away. It is not promoted automatically.
+	AdmissionNoVote
+	// AdmissionRemoved is a node that was removed. It may join only after another invitation.
+	AdmissionRemoved
 )
 
 // String returns the name for logs.
@@ -75,8 +80,8 @@ func (c *Core) firstAdmissions(members []NodeID) (admissions []Admission) {
 	return admissions
 }
 
-// withAdmission returns a copy of the list with p in the place of the admission of p.ID, or without that one if p has
-// no state.
+// withAdmission returns a copy of the list in which p replaces the admission of p.ID. If p has no state, the copy has
+// no admission for that id.
 func withAdmission(admissions []Admission, p Admission) []Admission {
 	out := slices.DeleteFunc(slices.Clone(admissions), func(o Admission) bool { return o.ID == p.ID })
 	if p.State != 0 {
@@ -105,7 +110,8 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 	next := Admission{ID: id, State: old.State, Info: old.Info}
 	switch ch.Kind {
 	case ChangeAdd:
-		if next.State != AdmissionNoVote { // an empty disk does not cancel a leave
+		// An operator's decision to take the vote away is about the id. A new disk does not cancel it (R16).
+		if next.State != AdmissionNoVote {
 			next = memberAdmission(next)
 		}
 	case ChangePromote:
@@ -127,13 +133,14 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 		if member {
 			next = memberAdmission(next)
 		}
-		if next == old || next.State == 0 && old.State == 0 {
+		stillNone := next.State == 0 && old.State == 0
+		if next == old || stillNone {
 			return nil, ErrNoChange
 		}
 	}
 	admissions := withAdmission(c.hs.Cfg.Admissions, next)
 	if len(admissions) > MaxAdmissions {
-		// A node that is not in the peer list needs an invitation anyway.
+		// Room is made by forgetting removed nodes that the peer list does not admit. They need an invitation anyway.
 		admissions = slices.DeleteFunc(admissions, func(p Admission) bool {
 			return p.State == AdmissionRemoved && !c.mem.configured[p.ID]
 		})
@@ -144,7 +151,8 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 	return admissions, nil
 }
 
-// joinRefusal returns why a node must not join, or "" if it may (R26).
+// joinRefusal returns why the sender of a Join must not join, or "" if it may. Only an operator lets a node in, by an
+// invitation or by the peer list (R26.9).
 func (c *Core) joinRefusal(m Message) string {
 	admission, _ := c.hs.Cfg.Admission(m.From)
 	present, member := c.hs.Cfg.Member(m.From)
@@ -156,8 +164,12 @@ func (c *Core) joinRefusal(m Message) string {
 			len(c.hs.Cfg.Members))
 	case admission.State == 0 && !c.mem.configured[m.From]:
 		return "it is neither a configured peer nor added by an operator"
-	case !member || !present.Voter: // the configuration that added the sender may have been lost with its leader
+	case !member || !present.Voter:
+		// The sender displaces no voter. It may join even if it has been a member before, because the configuration
+		// that added it may have been lost with its leader (R26.10).
 	case m.ClusterID != (ClusterID{}) && admission.State != AdmissionInvited:
+		// The sender has a cluster id, so its directory has been a member, but another incarnation votes under its id
+		// now. An old directory must not displace its successor (R26.10).
 		return fmt.Sprintf("incarnation %v was replaced: an operator must add it again, or its directory be emptied",
 			m.Inc)
 	}

@@ -6,14 +6,17 @@ import (
 	"time"
 )
 
-// This file has the changes of the members that a leader makes by itself (R16, R17), see [Membership].
+// This file has the changes of the members that a leader makes by itself, see [Membership]. It promotes learners that
+// have caught up (R17). It demotes dead voters, so that the remaining ones can survive a further failure (R16).
 
-// caughtUpTimeouts is how long a learner must have been caught up before its promotion, in election timeouts (R17).
+// caughtUpTimeouts is how long a learner must have been caught up before its promotion, in election timeouts. The wait
+// shows that the learner also keeps up (R17).
 const caughtUpTimeouts = 2
 
 // tickMembers does the periodic work of the membership.
 func (c *Core) tickMembers(now Instant) {
-	k, leads := c.opt.Membership, c.role == RoleLeader && !c.takingOver
+	k := c.opt.Membership
+	leads := c.isActiveLeader()
 	if leads {
 		c.noteCaughtUp(now)
 	}
@@ -23,11 +26,15 @@ func (c *Core) tickMembers(now Instant) {
 	if leads {
 		c.changeAutomatically(now)
 	}
-	if now.SinceMin(c.mem.joinSent) >= 2*c.timing.MinElection && (c.hasMoved() || c.longWithoutLeader(now)) {
+	// A Join also announces a new address, and asks whether this node is still a member (R26.11).
+	needsJoin := c.hasMoved() || c.longWithoutLeader(now)
+	if needsJoin && now.SinceMin(c.mem.joinSent) >= 2*c.timing.MinElection {
 		c.mem.joinSent = now
 		c.sendJoins()
 	}
-	if k.DemoteAfter > 0 && c.hs.Cfg.Version.Ver > 0 && now.SinceMin(c.mem.pingSent) >= c.timing.MinElection {
+	// Followers rarely send each other messages. So each node probes the members that are silent, and can then report
+	// to the leader which ones it reaches (R16).
+	if k.DemoteAfter > 0 && c.hasConfig() && now.SinceMin(c.mem.pingSent) >= c.timing.MinElection {
 		c.mem.pingSent = now
 		for _, m := range c.hs.Cfg.Members {
 			if m.ID != c.hs.ID && now.SinceMin(c.mem.heard[m.ID].at) >= c.timing.MinElection {
@@ -37,7 +44,8 @@ func (c *Core) tickMembers(now Instant) {
 	}
 }
 
-// isCaughtUp reports whether a learner answers and has all but the newest blocks of this leader.
+// isCaughtUp reports whether a learner answers, knows the present members, and has all but the newest data of this
+// leader.
 func (c *Core) isCaughtUp(now Instant, id NodeID) bool {
 	return c.answers(now, id) && c.acks[id].cfgKey.Compare(c.mem.since) >= 0 && c.hook.CaughtUp(id)
 }
@@ -45,17 +53,20 @@ func (c *Core) isCaughtUp(now Instant, id NodeID) bool {
 // noteCaughtUp notes since when each learner has been caught up.
 func (c *Core) noteCaughtUp(now Instant) {
 	for _, m := range c.hs.Cfg.Members {
-		if _, ok := c.mem.caughtUp[m.ID]; m.Voter || !c.isCaughtUp(now, m.ID) {
+		if m.Voter || !c.isCaughtUp(now, m.ID) {
 			delete(c.mem.caughtUp, m.ID)
-		} else if !ok {
+			continue
+		}
+		if _, ok := c.mem.caughtUp[m.ID]; !ok {
 			c.mem.caughtUp = setBounded(c.mem.caughtUp, m.ID, now)
 		}
 	}
 }
 
-// changeAutomatically takes the next automatic step, if one is due and R14 allows it: nodes join first, then learners
-// are promoted, then silent voters are demoted.
+// changeAutomatically makes the next automatic change that is due. It makes at most one, because each configuration
+// must be settled before the next (R14). Nodes join first, then learners are promoted, then silent voters are demoted.
 func (c *Core) changeAutomatically(now Instant) {
+	// A node that wants to join repeats its request. One that has stopped doing so is forgotten.
 	for id, j := range c.mem.joinRequests {
 		if now.SinceMin(j.at) > 10*c.timing.MinElection {
 			delete(c.mem.joinRequests, id)
@@ -64,8 +75,12 @@ func (c *Core) changeAutomatically(now Instant) {
 	if c.settled() != nil {
 		return
 	}
+	// A pause does not hold back changes without which the application cannot go on.
 	paused := c.mem.paused && !c.hook.AwaitsVoters()
-	if c.admitNext(now, paused) || paused {
+	if c.admitNext(now, paused) {
+		return
+	}
+	if paused {
 		return
 	}
 	for _, id := range sortedKeys(c.mem.caughtUp) {
@@ -95,20 +110,23 @@ func (c *Core) PendingVotes(now Instant) (ids []NodeID) {
 	return ids
 }
 
-// mayPromote reports whether a learner that is caught up may be promoted (R17).
+// mayPromote reports whether a learner that is caught up is wanted as a voter, and has kept up for long enough (R17).
 func (c *Core) mayPromote(now Instant, id NodeID) bool {
 	return c.wantedAsVoter(id) && now.SinceMin(c.mem.caughtUp[id]) >= c.promoteAfter()
 }
 
-// wantedAsVoter reports whether a learner is promoted once it has caught up. MaxVoters does not limit members that an
-// operator has invited.
+// wantedAsVoter reports whether a learner is promoted once it has caught up.
 func (c *Core) wantedAsVoter(id NodeID) bool {
 	admission, _ := c.hs.Cfg.Admission(id)
-	wanted := admission.State == AdmissionMember || len(c.hs.Cfg.Voters()) < c.opt.Membership.MaxVoters
-	return wanted && admission.State != AdmissionNoVote && c.acks[id].fitness != Leaving
+	// MaxVoters does not limit members that an operator has invited.
+	hasRoom := admission.State == AdmissionMember || len(c.hs.Cfg.Voters()) < c.opt.Membership.MaxVoters
+	// A promotion must not undo a demotion that an operator or the node itself has asked for (R16).
+	keptOut := admission.State == AdmissionNoVote || c.acks[id].fitness == Leaving
+	return hasRoom && !keptOut
 }
 
-// promoteAfter returns how long a learner must have been caught up before its promotion.
+// promoteAfter returns how long a learner must have been caught up before its promotion. If the application is stalled
+// until it gets new voters, there is nothing to keep up with, and a wait would only prolong the stall.
 func (c *Core) promoteAfter() time.Duration {
 	if c.hook.AwaitsVoters() {
 		return 0
@@ -116,9 +134,10 @@ func (c *Core) promoteAfter() time.Duration {
 	return caughtUpTimeouts * c.timing.MinElection
 }
 
-// voterToDemote returns the voter that has been silent for the longest time, if demoting it leads to an odd number of
-// at least three voters (R16). Otherwise it returns "". Voters that the application calls outdated count as silent,
-// also without DemoteAfter: they take part in no majority, and the others could survive one failure less.
+// voterToDemote returns the voter that has been silent for the longest time, or "" if no voter should be demoted (R16).
+//
+// Voters that the application calls outdated count as silent, also without DemoteAfter. They cannot acknowledge
+// anything new, so the cluster survives one failure less while they have a vote.
 func (c *Core) voterToDemote(now Instant) NodeID {
 	voters := c.hs.Cfg.Voters()
 	var silent []NodeID
@@ -127,6 +146,9 @@ func (c *Core) voterToDemote(now Instant) NodeID {
 			silent = append(silent, id)
 		}
 	}
+	// The goal is an odd number of voters, and at least three. To go from five to four, or from three to two, leaves
+	// the majority as large as it was, and takes the vote from a node that may return. So of an odd number of voters
+	// two must be silent before the first one is demoted.
 	need := 1
 	if len(voters)%2 == 1 {
 		need = 2
@@ -139,13 +161,19 @@ func (c *Core) voterToDemote(now Instant) NodeID {
 	})
 }
 
-// isSilent reports whether a voter was silent for DemoteAfter, and no other voter can reach it.
+// isSilent reports whether a voter was silent for DemoteAfter, and no other voter can reach it. The leader's own view
+// is not enough: only the link between the two may be cut (R16).
 func (c *Core) isSilent(now Instant, id NodeID) bool {
 	k := c.opt.Membership.DemoteAfter
-	return k > 0 && c.silentSince(now, id) >= k && c.silentHere(now, id) && !c.reachedByVoter(now, id)
+	if k <= 0 || c.silentSince(now, id) < k {
+		return false
+	}
+	// The voter has answered no heartbeat. It may still have sent other messages, to this node or to others.
+	return c.silentHere(now, id) && !c.reachedByVoter(now, id)
 }
 
-// reachedByVoter reports whether a voter that answers can reach id, or sends no list of reachable members.
+// reachedByVoter reports whether another voter that answers can reach id. A voter that sends no list of reachable
+// members counts as reaching it: in doubt nobody is demoted.
 func (c *Core) reachedByVoter(now Instant, id NodeID) bool {
 	for _, v := range c.hs.Cfg.Voters() {
 		if v == id || v == c.hs.ID || !c.answers(now, v) {

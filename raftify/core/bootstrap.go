@@ -8,28 +8,37 @@ import (
 	"slices"
 )
 
-// bootstrap forms a cluster (R26). The members of version 1 are the Expect smallest ids of the peer list. The
-// smallest id proposes it. All members promise it durably before it is written.
+// bootstrap forms a new cluster. The initial members are the Expect smallest ids of the peer list, and the smallest of
+// them is the proposer:
+//
+//  1. The proposer asks each initial member for its incarnation and address (BootProbe, BootInfo).
+//  2. It proposes a first configuration with these members (BootPropose).
+//  3. Each member writes the hash of the proposal to its disk, as a promise (BootPromise).
+//  4. When all have promised, the proposer adopts the configuration and campaigns.
+//
+// A majority of promises would not be enough, because nodes may lose their disks and promise again. With all of them,
+// one initial member that still has its configuration blocks a second bootstrap (R26.1).
 type bootstrap struct {
-	members  []NodeID // nil: this node has no part in the bootstrap
+	members  []NodeID // the initial members; nil: this node has no part in the bootstrap
 	proposer bool
-	infos    map[NodeID]Member
+	infos    map[NodeID]Member // proposer: the newest BootInfo of each member
 	proposal Configuration
-	promises map[NodeID]bool
-	last     Instant
-	started  bool
-	// A late message must not replace a promise that was counted. So a proposal repeats the member's newest ticket,
-	// which is valid for one proposal, and a promise repeats the proposal's number. Both counters begin at the
-	// session, so they differ between runs.
-	ticket  uint64
+	promises map[NodeID]bool // proposer: the members that have promised proposal
+	last     Instant         // when tick last did its work
+	started  bool            // tick has run
+	// A delayed proposal must not replace a promise that the proposer has counted, or that member could never adopt the
+	// configuration. So each BootInfo has a ticket that is valid for one proposal, and each promise repeats the number
+	// of its proposal. Both counters begin at the random session, so they differ between runs (R26.2).
+	ticket  uint64            // the ticket that the next proposal to this node must have
 	tickets map[NodeID]uint64 // proposer: the newest ticket of each member
-	number  uint64
-	alarmed bool // the alarm about an old directory was raised
+	number  uint64            // proposer: the number of proposal
+	alarmed bool              // the alarm about an old directory was raised
 
-	// A node listens for a cluster from its first tick on. It does not bootstrap in a run in which it has heard one.
+	// A node listens for an existing cluster from its first tick on. If it receives a message of one, it does not
+	// bootstrap for the rest of the run (R26.3).
 	listenSince Instant
-	heard       Header // of a message of a cluster, if possible of another one than this node has promised
-	refused     bool   // that was reported
+	heard       Header // the header of such a message, see noteCluster
+	refused     bool   // EventBootstrapRefused was published
 }
 
 func (b *bootstrap) clone() bootstrap {
@@ -40,8 +49,9 @@ func (b *bootstrap) clone() bootstrap {
 	return d
 }
 
+// init decides whether this node is an initial member of a cluster that has yet to be formed.
 func (b *bootstrap) init(c *Core) {
-	if c.hs.Cfg.Version.Ver > 0 || c.opt.NeverBootstrap || c.opt.Expect < 1 {
+	if c.hasConfig() || c.opt.NeverBootstrap || c.opt.Expect < 1 {
 		return
 	}
 	ids := make([]NodeID, 0, len(c.opt.Peers))
@@ -50,6 +60,7 @@ func (b *bootstrap) init(c *Core) {
 	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
+	// If the initial members were at most half of the peers, the other peers could form a cluster of their own (R26.1).
 	if c.opt.Expect > len(ids) || 2*c.opt.Expect <= len(ids) {
 		return
 	}
@@ -59,18 +70,23 @@ func (b *bootstrap) init(c *Core) {
 	}
 	b.members = ids
 	c.PermitBootstrap(!c.opt.AwaitPermission)
-	b.infos, b.tickets = map[NodeID]Member{}, map[NodeID]uint64{}
+	b.infos = map[NodeID]Member{}
+	b.tickets = map[NodeID]uint64{}
 	b.promises = map[NodeID]bool{}
-	b.ticket, b.number = c.opt.Session, c.opt.Session
+	b.ticket = c.opt.Session
+	b.number = c.opt.Session
 }
 
-// PermitBootstrap gives or withdraws the permission to propose a bootstrap. Only the smallest id needs it (R26).
+// PermitBootstrap gives or withdraws the permission to propose a bootstrap. Only the smallest id proposes, so only that
+// node needs it. An application that gives the permission only once cannot begin a second time after the loss of all
+// disks (R26.7).
 func (c *Core) PermitBootstrap(permitted bool) {
 	c.boot.proposer = permitted && len(c.boot.members) > 0 && c.boot.members[0] == c.hs.ID
 }
 
+// tick repeats the messages of the bootstrap once in each heartbeat interval.
 func (b *bootstrap) tick(c *Core, now Instant) {
-	if b.members == nil || c.hs.Cfg.Version.Ver > 0 {
+	if b.members == nil || c.hasConfig() {
 		return
 	}
 	if !b.started {
@@ -78,7 +94,8 @@ func (b *bootstrap) tick(c *Core, now Instant) {
 	} else if now.SinceMin(b.last) < c.timing.Heartbeat {
 		return
 	}
-	b.started, b.last = true, now
+	b.started = true
+	b.last = now
 	if b.listens(c, now) {
 		if c.opt.Membership != nil {
 			c.sendJoins() // a member of a cluster answers, even if it does not know this node
@@ -97,27 +114,31 @@ func (b *bootstrap) tick(c *Core, now Instant) {
 	b.propose(c, now)
 }
 
-// listens reports whether it is too early to bootstrap: a running cluster may not have reached this node yet.
+// listens reports whether it is too early to bootstrap: a running cluster may not have reached this node yet (R26.3).
 func (b *bootstrap) listens(c *Core, now Instant) bool {
 	return !b.started || now.SinceMin(b.listenSince) < c.timing.MinElection
 }
 
-// noteCluster records that a node without a configuration has received a message of a cluster. The voters of that
-// cluster need not include any of the nodes that bootstrap: R16 may have demoted them all.
+// noteCluster records that a node without a configuration has received a message of a cluster. That cluster may be
+// working although all initial members have empty directories: their votes may have moved to other nodes long ago
+// (R26.3).
+//
+// A cluster that this node has not promised stays recorded, because it forbids more than the promised one does.
 func (b *bootstrap) noteCluster(c *Core, h Header) {
-	if c.hs.Cfg.Version.Ver == 0 && h.ClusterID != (ClusterID{}) && !b.heardOther(c) {
+	if !c.hasConfig() && h.ClusterID != (ClusterID{}) && !b.heardOther(c) {
 		b.heard = h
 	}
 }
 
+// heardAny reports whether this run has received a message of any cluster.
 func (b *bootstrap) heardAny() bool { return b.heard.ClusterID != (ClusterID{}) }
 
-// heardOther reports whether this node has heard a cluster that it has not promised.
+// heardOther reports whether this run has received a message of a cluster that it has not promised.
 func (b *bootstrap) heardOther(c *Core) bool {
 	return b.heardAny() && b.heard.ClusterID != c.hs.Promise
 }
 
-// refuse drops a message of a bootstrap beside the cluster that this node has heard.
+// refuse drops a message of a bootstrap, because another cluster exists. It reports that to the operator once.
 func (b *bootstrap) refuse(c *Core) error {
 	if !b.refused {
 		b.refused = true
@@ -139,6 +160,8 @@ func (b *bootstrap) propose(c *Core, now Instant) {
 	}
 	cfg := NewConfig(ConfigVersion{CTerm: 0, Ver: 1}, ms, c.firstAdmissions(b.members)...)
 	if b.proposal.Version.Ver == 0 || cfg.Hash() != b.proposal.Hash() {
+		// The promises so far were for another proposal. The proposer promises too, and counts itself once that is
+		// durable.
 		b.proposal = cfg
 		b.promises = map[NodeID]bool{}
 		b.number++
@@ -153,12 +176,13 @@ func (b *bootstrap) propose(c *Core, now Instant) {
 				Type: MsgBootPropose, Cfg: &p, Seq: t,
 				Attachment: binary.BigEndian.AppendUint64(nil, b.number),
 			}, false)
-			delete(b.tickets, id)
+			delete(b.tickets, id) // the next BootInfo brings a ticket for the next attempt
 		}
 	}
 	b.finish(c, now)
 }
 
+// ownPromiseDurable counts the proposer's own promise, unless the proposal has changed during the write.
 func (b *bootstrap) ownPromiseDurable(c *Core, now Instant, promise ClusterID) {
 	if b.proposal.Version.Ver > 0 && promise == b.proposal.Hash() {
 		b.promises[c.hs.ID] = true
@@ -166,20 +190,29 @@ func (b *bootstrap) ownPromiseDurable(c *Core, now Instant, promise ClusterID) {
 	}
 }
 
+// finish adopts the proposal as the first configuration, once all initial members have promised it (R26.1).
 func (b *bootstrap) finish(c *Core, now Instant) {
-	if c.hs.Cfg.Version.Ver > 0 || b.proposal.Version.Ver == 0 || len(b.promises) < len(b.members) || b.heardAny() {
+	if c.hasConfig() || b.proposal.Version.Ver == 0 {
+		return
+	}
+	if len(b.promises) < len(b.members) {
+		return
+	}
+	// An existing cluster may have reached this node since the proposal (R26.3).
+	if b.heardAny() {
 		return
 	}
 	c.hs.ClusterID = b.proposal.Hash()
 	c.adoptConfig(now, b.proposal)
 	c.event(Event{Kind: EventBootstrapped, Cfg: c.hs.Cfg.Version})
-	// The others learn of the configuration from the first pre-vote. There is no leader yet that this node could wait
-	// for.
+	// This node campaigns soon. There is no leader to wait for, and the others learn the configuration from its first
+	// pre-vote.
 	c.timer = timer{now, c.timing.Heartbeat}
 }
 
+// step handles the four messages of the bootstrap.
 func (b *bootstrap) step(c *Core, now Instant, m Message) error {
-	if c.hs.Cfg.Version.Ver > 0 {
+	if c.hasConfig() {
 		switch m.Type {
 		case MsgBootProbe, MsgBootPropose:
 			c.sendTerm(m.From) // the cluster exists, so the sender has lost its directory
@@ -206,29 +239,45 @@ func (b *bootstrap) step(c *Core, now Instant, m Message) error {
 		if !b.proposer || !slices.Contains(b.members, m.From) || m.Inc == (Inc{}) {
 			return dropped("bootstrap info from %s", m.From)
 		}
-		b.infos[m.From], b.tickets[m.From] = Member{ID: m.From, Inc: m.Inc, Addr: m.Addr, Voter: true}, m.Seq
+		b.infos[m.From] = Member{ID: m.From, Inc: m.Inc, Addr: m.Addr, Voter: true}
+		b.tickets[m.From] = m.Seq
 		b.propose(c, now)
 	case MsgBootPropose:
 		return b.stepPropose(c, m)
 	case MsgBootPromise:
-		if !b.proposer || b.proposal.Version.Ver == 0 || m.Promise != b.proposal.Hash() ||
-			!bytes.Equal(m.Attachment, binary.BigEndian.AppendUint64(nil, b.number)) {
-			return dropped("promise of %s is not for the current proposal", m.From)
-		}
-		if want, ok := b.infos[m.From]; !ok || want.Inc != m.Inc {
-			return dropped("promise of another incarnation of %s", m.From)
-		}
-		b.promises[m.From] = true
-		b.finish(c, now)
+		return b.stepPromise(c, now, m)
 	default:
 	}
 	return nil
 }
 
-// stepPropose promises the newest proposal of the smallest id, whatever incarnation that node has.
+// stepPromise counts a member's promise of the current proposal.
+func (b *bootstrap) stepPromise(c *Core, now Instant, m Message) error {
+	if !b.proposer || !b.isCurrentPromise(m) {
+		return dropped("promise of %s is not for the current proposal", m.From)
+	}
+	if want, ok := b.infos[m.From]; !ok || want.Inc != m.Inc {
+		return dropped("promise of another incarnation of %s", m.From)
+	}
+	b.promises[m.From] = true
+	b.finish(c, now)
+	return nil
+}
+
+// isCurrentPromise reports whether a promise answers the current proposal. The hash is not enough. The same proposal
+// may have been made before, and the member may have promised another one in between (R26.2).
+func (b *bootstrap) isCurrentPromise(m Message) bool {
+	if b.proposal.Version.Ver == 0 || m.Promise != b.proposal.Hash() {
+		return false
+	}
+	return bytes.Equal(m.Attachment, binary.BigEndian.AppendUint64(nil, b.number))
+}
+
+// stepPropose promises the newest proposal of the smallest id. It replaces an earlier promise, and accepts any
+// incarnation of the proposer. Otherwise a disk that is lost during the bootstrap would block it for ever.
 func (b *bootstrap) stepPropose(c *Core, m Message) error {
-	if m.From != b.members[0] || m.Cfg == nil || m.Cfg.Version != (ConfigVersion{Ver: 1}) ||
-		len(m.Cfg.Members) != len(b.members) {
+	isFirstConfig := m.Cfg != nil && m.Cfg.Version == (ConfigVersion{Ver: 1})
+	if m.From != b.members[0] || !isFirstConfig || len(m.Cfg.Members) != len(b.members) {
 		return dropped("proposal from %s is not the bootstrap of this peer list", m.From)
 	}
 	cfg := NewConfig(m.Cfg.Version, m.Cfg.Members, m.Cfg.Admissions...)
@@ -240,6 +289,7 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	if me, _ := cfg.Member(c.hs.ID); me.Inc != c.hs.Inc {
 		return dropped("proposal of %s has another incarnation of this node", m.From)
 	}
+	// A ticket is valid for one proposal, so a delayed proposal cannot replace a newer promise (R26.2).
 	if m.Seq != b.ticket {
 		return dropped("proposal of %s is an old one", m.From)
 	}
@@ -252,9 +302,10 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	return nil
 }
 
-// unpromised handles a configuration that reaches a node without one, when the node has not promised it. If this
-// incarnation is a voter in it, the directory was restored from a backup from before the promise, and the votes and
-// acknowledgements since then are missing (R26). The node takes no part until its directory is emptied.
+// unpromised drops a configuration that this node has neither promised nor been invited to.
+//
+// If this incarnation is a voter in it, the directory is a copy from before the promise, and lacks all votes and
+// acknowledgements since then. The node raises an alarm, and takes no part until its directory is emptied (R26.5).
 func (b *bootstrap) unpromised(c *Core, h Header, cfg Configuration) error {
 	if m, _ := cfg.Member(c.hs.ID); m.Voter && m.Inc == c.hs.Inc && !b.alarmed {
 		b.alarmed = true

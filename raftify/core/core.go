@@ -33,31 +33,35 @@ type Options struct {
 	State   HardState
 	Session uint64 // random for each run
 	Addr    string // this node's own address, for the configuration
-	// Peers and Expect form the cluster: version 1 of the configuration has the Expect smallest ids (R26).
+	// Peers and Expect determine the initial members: the Expect smallest ids of Peers. Expect must be more than half
+	// of Peers, so that no two groups of them can each form a cluster (R26.1).
 	Peers  []Peer
 	Expect int
-	// PeerInfo has an Admission.Info for each of Peers, or is empty. With it version 1 admits all of Peers, and from
-	// then on only the configuration admits a node: Peers does not (R26).
+	// PeerInfo has an Admission.Info for each of Peers, or is empty. With PeerInfo the first configuration has an
+	// admission for each of Peers. From then on only the configuration admits a node, and Peers does not (R26.9).
 	PeerInfo map[NodeID]string
-	// NeverBootstrap is set for a node that was in a cluster before and has lost its directory.
+	// NeverBootstrap is set for a node that was in a cluster before and has lost its directory. Such a node must join
+	// that cluster, not form a second one (R26.6).
 	NeverBootstrap bool
 	// AwaitPermission keeps this node from proposing a bootstrap until PermitBootstrap.
 	AwaitPermission bool
-	// FirstTerm is the lowest term of a cluster that this node bootstraps. It may differ between nodes (R26).
+	// FirstTerm is the lowest term of a cluster that this node bootstraps. It may differ between nodes, because it is
+	// always safe to raise a term (R26.4).
 	FirstTerm Term
 	// Membership switches on automatic changes of the membership. Nil: only Reconfigure changes it.
 	Membership *Membership
-	// ChangeRegister changes the register (R27). Nil: this node makes no requests, and as a leader answers none.
+	// ChangeRegister applies a request to the register. Nil: this node makes no requests, and as a leader answers none.
 	ChangeRegister ChangeRegister
 	Timing         Timing
 	Hook           Hook                // nil: none
 	Rand           func(n int64) int64 // returns a random number in [0, n)
-	// Sign signs a statement with this node's own key. It is called at startup, and then about once a second. Nil:
-	// the statements have no signature, and count as evidence without one (R3).
+	// Sign signs a statement with this node's own key. It is called at startup, and then about once a second. Nil: the
+	// cluster has no node keys, and statements count as evidence without a signature (R3.6).
 	Sign func(HighWaterMark) []byte
 	Now  Instant
 }
 
+// timer expires a duration after its start. The zero value has expired.
 type timer struct {
 	start Instant
 	after time.Duration
@@ -65,27 +69,31 @@ type timer struct {
 
 func (t timer) expired(now Instant) bool { return now.SinceMin(t.start) >= t.after }
 
+// sentHB records when a heartbeat was sent. A lease counts from that time, not from the arrival of the answer.
 type sentHB struct {
 	seq uint64
 	at  Instant
 }
 
+// ackState is a member's newest answer to a heartbeat of this leader.
 type ackState struct {
 	received       bool
-	sent           Instant // send time of the newest acknowledged heartbeat
-	seq            uint64
-	cfgKey         ConfigVersion
-	reachableKnown bool // the node keeps track of reachable members; otherwise it sends no list
+	sent           Instant       // when the acknowledged heartbeat was sent
+	seq            uint64        // the number of that heartbeat
+	cfgKey         ConfigVersion // the newest configuration that is durable on the member
+	reachableKnown bool          // the member keeps track of reachable members; otherwise it sends no list
 	reachable      []NodeID
 	fitness        Fitness
-	lease          time.Duration // the longest lease that the stickiness of the node protects
+	lease          time.Duration // the longest lease that the stickiness of the member protects
 }
 
+// transfer is a leadership transfer in progress. In its first phase the target catches up. In the second phase the
+// leader sends TimeoutNow.
 type transfer struct {
 	to     NodeID
 	start  Instant // start of the current phase
 	sent   bool    // TimeoutNow was sent
-	resend Instant
+	resend Instant // when TimeoutNow was sent last
 }
 
 // Core is the election protocol of one node. It has no goroutines, locks or clocks. It is not safe for concurrent
@@ -95,44 +103,44 @@ type Core struct {
 	timing Timing
 	hook   Hook
 
-	// The hard state and its writes.
+	// The hard state and its writes. Writes are numbered, and become durable in that order. See ready.go.
 	hs              HardState
-	dirty           bool   // hs has changes that messages may depend on
-	voteDirty       bool   // term or vote differ from the newest write
-	writeStatements bool   // the statements in hs have changed; no message depends on them
-	hseq            uint64 // number of the newest write that Ready returned
-	dirtySeq        uint64 // number of the newest write that a message may depend on
-	voteSeq         uint64 // number of the write that first had the current term and vote
-	pending         []hardStateWrite
-	nextWrite       hardStateWrite // what the next write contains besides the state
-	durable         uint64         // number of the newest durable write
-	durableCfg      Configuration  // configuration in the newest durable write
-	durableTerm     Term           // term in the newest durable write
+	dirty           bool             // hs has changes that messages may depend on
+	voteDirty       bool             // term or vote differ from the newest write
+	writeStatements bool             // the statements in hs have changed; no message depends on them
+	hseq            uint64           // number of the newest write that Ready returned
+	dirtySeq        uint64           // number of the newest write that a message may depend on
+	voteSeq         uint64           // number of the write that first had the current term and vote
+	pending         []hardStateWrite // writes that Ready returned and that are not durable yet
+	nextWrite       hardStateWrite   // what the next write contains besides the state
+	durable         uint64           // number of the newest durable write
+	durableCfg      Configuration    // configuration in the newest durable write
+	durableTerm     Term             // term in the newest durable write
 
 	// For the driver.
-	held   []heldMessage // wait for a write
+	held   []heldMessage // messages that wait until a write is durable
 	out    []Message
 	events []Event
 
-	// What runs have shown (R3).
-	seen              map[NodeID]memory
-	statementsChanged bool      // statements of other members are not in hs yet
-	firstStatement    Statement // what the directory had shown when this run began
-	ownStatement      Statement // the newest one of this run
-	statementSent     Instant   // when ownStatement was sent last
+	// The detection of stale copies of a data directory (R3.3 to R3.9). See highwatermark.go.
+	seen              map[NodeID]memory // what each other member has shown
+	statementsChanged bool              // statements of other members are not in hs yet
+	firstStatement    Statement         // what the directory had shown when this run began
+	ownStatement      Statement         // the newest one of this run
+	statementSent     Instant           // when ownStatement was sent last
 	startupCheck      startupCheck
 
 	role       Role
 	leader     NodeID
 	stayOut    timer // no campaign before it expires
 	stallGrace stallGrace
-	failures   int // since the last commit; the limits double with each
+	failures   int // failed candidacies and leaderships since the last commit, see withBackoff
 
 	// Followers.
 	timer            timer // the election timeout
 	heartbeat        receivedHeartbeat
-	lastContact      Instant     // last_contact of R4
-	stickyTo         nodeRun     // the run of the leader that sent it; zero: an unknown leader from before this run
+	lastContact      Instant     // when the last heartbeat arrived, or when this run began; stickiness counts from it
+	stickyTo         nodeRun     // the run of the leader that sent that heartbeat; zero before the first one
 	stickinessLifted bool        // an exit notice has ended the run that this node was sticky to (R23)
 	notice           *ExitNotice // that exit notice
 	unreachable      bool        // the leader's host refused a connection after the last heartbeat (R23)
@@ -140,8 +148,8 @@ type Core struct {
 
 	// Pre-candidates.
 	preCampaignAt Instant
-	grants        map[NodeID]bool
-	roundSeq      uint64 // number of the current pre-vote round
+	grants        map[NodeID]bool // the voters that have granted the current round
+	roundSeq      uint64          // number of the current pre-vote round
 	roundStart    Instant
 	yieldTimer    timer // this node lets a smaller id campaign first
 	yielded       bool  // it did so already as this pre-candidate
@@ -151,21 +159,23 @@ type Core struct {
 	candidacyTimer timer
 	candidacyLimit time.Duration // the limit without doubling
 	voteRefused    bool          // a voter refused in this term
-	transferOf     Term
-	votes          map[NodeID][]byte
+	transferOf     Term          // the term whose leader has asked this node to campaign, or 0
+	// votes has the report of each voter that has voted for this node. It is nil until the own vote is durable, and is
+	// kept during the takeover.
+	votes map[NodeID][]byte
 
 	// Leaders.
-	takingOver     bool
-	votesReported  int  // how many of votes the hook has
-	wantsMoreVotes bool // the hook wants more votes
+	takingOver     bool // this node has won the term, and is still adopting the best data of its voters
+	votesReported  int  // how many of votes the hook has received
+	wantsMoreVotes bool // the hook cannot finish the takeover with the votes so far
 	electedAt      Instant
-	progressAt     Instant
-	leaseGivenUp   bool
-	hbSeq          uint64
-	lastHB         Instant
-	sent           []sentHB
+	progressAt     Instant  // when the takeover last made progress
+	leaseGivenUp   bool     // TimeoutNow was sent in this term, see pushTransfer
+	hbSeq          uint64   // number of the newest heartbeat
+	lastHB         Instant  // when it was sent
+	sent           []sentHB // the recent heartbeats of this term, without gaps, the oldest first
 	acks           map[NodeID]ackState
-	readRounds     []uint64
+	readRounds     []uint64 // the heartbeats whose answers reads are waiting for, in ascending order
 	transfer       *transfer
 
 	boot          bootstrap
@@ -175,7 +185,9 @@ type Core struct {
 	transferTries transferBackoff
 }
 
-// New returns a core for a durable state. It is a follower, and sticky to an unknown leader for MinElection (R4).
+// New returns a core for a durable state. The node begins as a follower. An earlier run may have acknowledged a
+// heartbeat a moment ago, and a lease may rest on that. So the node is sticky for MinElection, although it does not
+// know the leader (R4).
 func New(opt Options) (*Core, error) {
 	if err := opt.Timing.Validate(); err != nil {
 		return nil, fmt.Errorf("timing: %w", err)
@@ -196,9 +208,16 @@ func New(opt Options) (*Core, error) {
 		opt.State.Vote.Kind = VoteNone
 	}
 	c := &Core{
-		opt: opt, timing: opt.Timing, hs: opt.State, durableCfg: opt.State.Cfg, durableTerm: opt.State.Term,
-		hook: opt.Hook,
-		seen: map[NodeID]memory{}, role: RoleFollower, lastContact: opt.Now, statementSent: opt.Now,
+		opt:           opt,
+		timing:        opt.Timing,
+		hook:          opt.Hook,
+		hs:            opt.State,
+		durableCfg:    opt.State.Cfg,
+		durableTerm:   opt.State.Term,
+		seen:          map[NodeID]memory{},
+		statementSent: opt.Now,
+		role:          RoleFollower,
+		lastContact:   opt.Now,
 	}
 	for _, s := range opt.State.Statements {
 		c.seen[s.ID] = memory{HighWaterMark: s.HighWaterMark, statement: s}
@@ -215,28 +234,51 @@ func New(opt Options) (*Core, error) {
 
 // idleRole returns the role of a node that neither leads nor campaigns.
 func (c *Core) idleRole() Role {
-	if c.hs.Cfg.Version.Ver > 0 && !c.selfVoter() {
+	if c.hasConfig() && !c.selfVoter() {
 		return RoleLearner
 	}
 	return RoleFollower
 }
 
+// hasConfig reports whether this node has bootstrapped or joined a cluster.
+func (c *Core) hasConfig() bool { return c.hs.Cfg.Version.Ver > 0 }
+
+// selfVoter reports whether this node is a voter of its configuration. The incarnation must match too: a vote belongs
+// to a data directory, not to an id.
 func (c *Core) selfVoter() bool {
 	m, ok := c.hs.Cfg.Member(c.hs.ID)
 	return ok && m.Voter && m.Inc == c.hs.Inc
 }
 
+// isCampaigning reports whether this node is a pre-candidate or a candidate.
+func (c *Core) isCampaigning() bool { return c.role == RolePreCandidate || c.role == RoleCandidate }
+
+// isActiveLeader reports whether this node leads and has finished its takeover.
+func (c *Core) isActiveLeader() bool { return c.role == RoleLeader && !c.takingOver }
+
 // Status returns a snapshot.
 func (c *Core) Status() Status {
 	return Status{
-		Term: c.hs.Term, Vote: c.hs.Vote, Role: c.role, TakingOver: c.takingOver, Transferring: c.transfer != nil,
-		Leader: c.leader, Cfg: c.hs.Cfg, DurableCfg: c.durableCfg, ClusterID: c.hs.ClusterID, Inc: c.hs.Inc,
-		Boot: c.hs.Boot, Backoff: c.failures,
-		Lease: c.lease(), Fitness: c.fitness, CheckingDir: c.startupCheck.on,
+		Term:         c.hs.Term,
+		Vote:         c.hs.Vote,
+		Role:         c.role,
+		TakingOver:   c.takingOver,
+		Transferring: c.transfer != nil,
+		Leader:       c.leader,
+		Cfg:          c.hs.Cfg,
+		DurableCfg:   c.durableCfg,
+		ClusterID:    c.hs.ClusterID,
+		Inc:          c.hs.Inc,
+		Boot:         c.hs.Boot,
+		Backoff:      c.failures,
+		Lease:        c.lease(),
+		Fitness:      c.fitness,
+		CheckingDir:  c.startupCheck.on,
 	}
 }
 
-// withBackoff doubles d for each failure, up to MaxBackoff.
+// withBackoff doubles a time limit for each failure since the last commit, up to MaxBackoff. With fixed limits, a
+// cluster whose majority needs a slow disk would start one election after the other and finish none (R6).
 func (c *Core) withBackoff(d time.Duration) time.Duration {
 	for range min(c.failures, 20) {
 		d *= 2
@@ -247,26 +289,31 @@ func (c *Core) withBackoff(d time.Duration) time.Duration {
 	return d
 }
 
+// randTimeout returns a random election timeout between MinElection and twice that.
 func (c *Core) randTimeout() time.Duration {
 	return c.timing.MinElection + time.Duration(c.opt.Rand(int64(c.timing.MinElection)))
 }
 
+// resetTimer starts a random election timeout, as in Raft.
 func (c *Core) resetTimer(now Instant) {
 	c.timer = timer{now, c.randTimeout()}
 	c.clearStallGrace()
 }
 
-// awaitHeartbeat starts the election timeout after a heartbeat. If the leader is silent, the voters campaign in their
-// order, the first one as soon as nobody is sticky any more (R4).
+// awaitHeartbeat starts the election timeout after a heartbeat. This timeout is not random. All voters have received
+// the heartbeat at about the same time, so they can take turns in the order of their ids. The first one campaigns as
+// soon as nobody is sticky any more, which is the earliest moment at which it can win (R4).
 func (c *Core) awaitHeartbeat(now Instant) {
 	turn := time.Duration(c.campaignOrder(c.leader)) * c.campaignTurn()
 	c.timer = timer{now, c.timing.MinElection + c.timing.Epsilon + turn}
 	c.clearStallGrace()
 }
 
-// campaignTurn is the time that one voter has for its pre-vote: more than a round trip, or the votes would be split.
+// campaignTurn is the time that one voter has before the next one campaigns. It must be longer than a round trip, or
+// the two would split the votes.
 func (c *Core) campaignTurn() time.Duration { return max(c.timing.Heartbeat, c.timing.MinElection/6) }
 
+// event queues an event for the driver, with the present term and role.
 func (c *Core) event(e Event) {
 	if e.Term == 0 {
 		e.Term = c.hs.Term
@@ -282,10 +329,12 @@ func (c *Core) alarm(format string, args ...any) {
 // observe passes the new state to the hook.
 func (c *Core) observe(now Instant) { c.hook.Observe(now, c.Status()) }
 
-// setTerm raises the term and clears the vote (R2).
+// setTerm moves to a higher term. As in Raft, the vote is free again, and the node gives up any role that it had in the
+// old term (R2).
 func (c *Core) setTerm(now Instant, t Term, why string) {
 	invariant(t > c.hs.Term, "I2: term would fall from %d to %d", c.hs.Term, t)
-	wasLeader, wasOut := c.role == RoleLeader, c.role == RolePreCandidate || c.role == RoleCandidate
+	wasLeader := c.role == RoleLeader
+	wasCampaigning := c.isCampaigning()
 	c.hs.Term = t
 	c.setVote(Vote{Kind: VoteNone})
 	c.clearRole()
@@ -294,14 +343,17 @@ func (c *Core) setTerm(now Instant, t Term, why string) {
 	if wasLeader {
 		c.event(Event{Kind: EventStepDown, Detail: why})
 	}
-	if wasLeader || wasOut {
-		// The other candidate is ahead. If both restarted at once, they would interrupt each other again.
+	if wasLeader || wasCampaigning {
+		// The old timeout may have expired long ago. Without a new one this node would campaign at once, and interrupt
+		// the node that has raised the term.
 		c.resetTimer(now)
 	}
 	c.event(Event{Kind: EventTerm, Detail: why})
 	c.observe(now)
 }
 
+// clearRole drops all state that belongs to one candidacy or one leadership. Votes and acknowledgements are valid only
+// in the term in which they were given.
 func (c *Core) clearRole() {
 	c.grants = nil
 	c.votes = nil
@@ -321,7 +373,11 @@ func (c *Core) clearRole() {
 	c.clearStallGrace()
 }
 
-// stepDown gives up a role without changing the term. stayOut is in election timeouts.
+// stepDown gives up a role without changing the term. The node does not campaign for stayOut election timeouts, so that
+// another node gets a chance.
+//
+// There is no way back to leadership in the same term, because each campaign raises the term. The application relies on
+// that: a leader that resumed could propose a second block for the same term and height (R9).
 func (c *Core) stepDown(now Instant, why string, stayOut int) {
 	if c.role == RoleFollower || c.role == RoleLearner {
 		return
@@ -344,7 +400,9 @@ func (c *Core) stepDown(now Instant, why string, stayOut int) {
 	c.observe(now)
 }
 
-// sticky reports whether this node refuses votes because of its leader (R4).
+// sticky reports whether this node refuses votes because the present leader seems to work. Stickiness has two purposes.
+// A node that alone has lost contact with the leader cannot depose it (R4). And no other node is elected while the
+// leader's lease is valid (R21).
 func (c *Core) sticky(now Instant) bool {
 	if c.role == RoleLeader {
 		return !c.lostQuorum(now)
@@ -352,14 +410,24 @@ func (c *Core) sticky(now Instant) bool {
 	return c.stickyFor(now) > 0
 }
 
+// stickyAgainst reports whether stickiness forbids a pre-vote or a vote for a candidate. Stickiness does not apply to
+// this node's own leader: a leader that campaigns has stepped down, so it has no lease to protect (R4, R5).
+func (c *Core) stickyAgainst(now Instant, candidate NodeID) bool {
+	isOwnLeader := c.leader != "" && candidate == c.leader
+	return c.sticky(now) && !isOwnLeader
+}
+
 // stickyFor returns how long a node that does not lead stays sticky without another heartbeat. Every lease that rests
-// on its acknowledgements ends before that (R21).
+// on the acknowledgements of this node must end before that (R21).
 func (c *Core) stickyFor(now Instant) time.Duration {
 	d := c.timing.MinElection
 	switch {
 	case c.stickinessLifted:
+		// An exit notice proves that the leader's process has ended, so nobody uses its lease (R23).
 		return 0
 	case c.unreachable:
+		// A refused connection is only a hint: the leader may be alive behind a firewall. So this node still waits
+		// until the lease has ended (R23).
 		d = c.timing.Lease
 	}
 	return max(d-now.SinceMin(c.lastContact), 0)
@@ -381,41 +449,81 @@ func (c *Core) Tick(now Instant) {
 	case RoleLeader:
 		c.tickLeader(now)
 	case RolePreCandidate:
-		if now.SinceMin(c.roundStart) >= c.timing.MinElection {
-			c.preVoteRound(now)
-		} else if now.SinceMin(c.resend) >= c.preVoteInterval(now) {
-			c.sendPreVotes(now)
-		} else {
-			c.countGrants(now)
-		}
+		c.tickPreCandidate(now)
 	case RoleCandidate:
-		if c.candidacyTimer.expired(now) || c.voteRefused && now.SinceMin(c.candidacyTimer.start) >= c.candidacyLimit {
-			c.failures++
-			c.role = RoleFollower
-			c.clearRole()
-			c.event(Event{Kind: EventRole, Detail: "no majority voted in time"})
-			c.observe(now)
-			c.preCampaign(now)
-		} else if now.SinceMin(c.resend) >= c.timing.Heartbeat && c.votes != nil {
-			c.resend = now
-			c.requestVotes()
-		}
+		c.tickCandidate(now)
 	case RoleFollower:
-		if c.selfVoter() && now.SinceMin(c.timer.start) >= c.timer.after+c.hook.CampaignDelay()+c.fitnessDelay() &&
-			c.stayOut.expired(now) && !c.inStallGrace(now) && c.mayCampaign() {
+		if c.electionIsDue(now) {
 			c.preCampaign(now)
 		}
 		c.campaignIfDue(now)
 	case RoleLearner:
 	}
-	if c.leader != "" && c.longWithoutLeader(now) && c.timer.expired(now) && !c.inStallGrace(now) {
-		c.leader = "" // this node does not campaign, or it would have forgotten the leader before (R4)
-		c.event(Event{Kind: EventLeader})
-		c.observe(now)
-	}
+	c.forgetSilentLeader(now)
 	c.boot.tick(c, now)
 	c.tickMembers(now)
 	c.runCommands(now)
+}
+
+// electionIsDue reports whether a follower has waited long enough for its leader, and may campaign.
+func (c *Core) electionIsDue(now Instant) bool {
+	if !c.selfVoter() {
+		return false
+	}
+	// A node that is behind or unfit would be a poor leader. It waits longer, so that a better one wins (R4, R22).
+	timeout := c.timer.after + c.hook.CampaignDelay() + c.fitnessDelay()
+	if now.SinceMin(c.timer.start) < timeout {
+		return false
+	}
+	return c.stayOut.expired(now) && !c.inStallGrace(now) && c.mayCampaign()
+}
+
+// tickPreCandidate repeats the pre-vote until it succeeds or a leader appears. It needs no time limit, because a
+// pre-vote raises no term and so disturbs nobody.
+func (c *Core) tickPreCandidate(now Instant) {
+	switch {
+	case now.SinceMin(c.roundStart) >= c.timing.MinElection:
+		c.preVoteRound(now)
+	case now.SinceMin(c.resend) >= c.preVoteInterval(now):
+		c.sendPreVotes(now)
+	default:
+		// This node may have a majority already, and have waited only for a smaller id. See yieldToSmallerID.
+		c.countGrants(now)
+	}
+}
+
+// tickCandidate repeats the vote requests, and ends a candidacy that takes too long. The next attempt begins with a
+// pre-vote again, so a candidate that is cut off does not raise its term for ever.
+func (c *Core) tickCandidate(now Instant) {
+	// After a refusal the limit applies without its doubling, see stepVoteResp.
+	likelyLost := c.voteRefused && now.SinceMin(c.candidacyTimer.start) >= c.candidacyLimit
+	if c.candidacyTimer.expired(now) || likelyLost {
+		c.failures++
+		c.role = RoleFollower
+		c.clearRole()
+		c.event(Event{Kind: EventRole, Detail: "no majority voted in time"})
+		c.observe(now)
+		c.preCampaign(now)
+		return
+	}
+	ownVoteIsDurable := c.votes != nil
+	if ownVoteIsDurable && now.SinceMin(c.resend) >= c.timing.Heartbeat {
+		c.resend = now
+		c.requestVotes()
+	}
+}
+
+// forgetSilentLeader forgets a leader that has sent no heartbeat for a long time. A voter forgets its leader when it
+// campaigns. A node that does not campaign, such as a learner, would otherwise report a dead leader for ever (R4).
+func (c *Core) forgetSilentLeader(now Instant) {
+	if c.leader == "" || !c.longWithoutLeader(now) {
+		return
+	}
+	if c.timer.expired(now) && !c.inStallGrace(now) {
+		c.leader = ""
+		c.event(Event{Kind: EventLeader})
+		c.observe(now)
+	}
 }
 
 // Process carries out commands that the hook has queued outside of a call by the core.
@@ -433,6 +541,8 @@ func (c *Core) runCommands(now Instant) {
 	c.advanceRegister(now)
 }
 
+// runHookCommands carries out the hook's commands. A command may call the hook, which may queue further ones. The
+// number of passes is limited, so that a faulty hook cannot block the caller for ever.
 func (c *Core) runHookCommands(now Instant) {
 	for range 64 {
 		cmds := c.hook.Commands()
@@ -449,18 +559,24 @@ func (c *Core) command(now Instant, cmd Command) {
 	if c.hs.Stale {
 		return
 	}
+	// The hook may have queued the command in a leadership that has ended since. Such a command must not affect a later
+	// one.
 	mine := c.role == RoleLeader && cmd.Term == c.hs.Term
 	switch cmd.Kind {
 	case CmdTakeoverWriting:
 		if mine && c.takingOver {
+			// The winner labels its configuration with its own term. An earlier leader may have left a configuration
+			// with a higher Ver on a few nodes. With the new label this one is greater, and replaces it (R6).
 			cfg := c.hs.Cfg
 			cfg.Version.CTerm = c.hs.Term
 			c.hs.Cfg = cfg
-			c.dirty, c.wantsMoreVotes = true, false
+			c.dirty = true
+			c.wantsMoreVotes = false
 			c.nextWrite.takeover = c.hs.Term
 		}
 	case CmdTakeoverDone:
 		if mine && c.takingOver {
+			// From here on the node acts as the leader: it may have a lease, and may change the configuration.
 			invariant(c.durableCfg.Version.CTerm == c.hs.Term,
 				"R6: takeover of term %d done before its configuration %+v was durable",
 				c.hs.Term, c.durableCfg.Version)
@@ -471,6 +587,8 @@ func (c *Core) command(now Instant, cmd Command) {
 			c.mem.since = c.hs.Cfg.Version
 			c.event(Event{Kind: EventLeading})
 			c.event(Event{Kind: EventConfig, Cfg: c.hs.Cfg.Version})
+			// The followers need the result of the takeover before they can acknowledge anything, so the heartbeat
+			// leaves at once.
 			c.broadcastHB(now)
 			c.observe(now)
 		}
@@ -480,7 +598,8 @@ func (c *Core) command(now Instant, cmd Command) {
 		}
 	case CmdMoreVotes:
 		if mine && c.takingOver {
-			c.wantsMoreVotes, c.resend = true, now
+			c.wantsMoreVotes = true
+			c.resend = now
 			c.requestVotes()
 			c.reportLateVotes(now)
 		}
@@ -496,7 +615,9 @@ func (c *Core) command(now Instant, cmd Command) {
 	}
 }
 
-// observeTerm handles a term that has a leader which this node does not know (R11, R15).
+// observeTerm handles the news that term t has a leader, without the name of that leader. This node must not vote in t
+// any more: the candidate might have a later configuration, whose majority need not overlap with the one that elected
+// the first leader (R11, R15).
 func (c *Core) observeTerm(now Instant, t Term) {
 	if t > c.hs.Term {
 		c.setTerm(now, t, "learned of the term")

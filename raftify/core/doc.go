@@ -3,7 +3,26 @@
 // clocks, I/O or logging. A driver (package raftify) passes it time, messages and completed writes, and carries out
 // what Ready returns.
 //
-// The rules (R1...) and invariants (I1...) in the comments are those of ../PROTOCOL.md, which also lists the messages.
+// A comment gives the reason for what the code does, and then the number of the rule (R1...) or invariant (I1...) in
+// ../PROTOCOL.md. That document also lists the messages and the tests of each rule.
+//
+// # Differences from Raft
+//
+// There is no log here, so voters compare configurations instead of logs. A node with outdated data can therefore win.
+// Each vote carries a report of the voter's data, and the winner adopts the best data of its majority before it acts as
+// the leader. This phase is the takeover.
+//
+// The members are not log entries either. A configuration has a version, the greater version wins, and any node may
+// pass it on.
+//
+// Raft assumes that a disk never forgets. This package does not: it tells the data directories of a node apart by their
+// incarnation, and it detects most directories that were restored from a backup.
+//
+// # Where to start
+//
+// An election is in vote.go, and continues with the takeover at Core.countVotes. tick.go has the timeouts that start
+// it, and step.go decides which messages count. leader.go has heartbeats and the lease. ready.go holds messages back
+// until the state that they report is durable.
 //
 // # Promise
 //
@@ -11,8 +30,8 @@
 // (I15), as long as no clock of the cluster is faster or slower than true time by more than Timing.Drift. If one node
 // stays connected both ways to a majority, a leader is elected within 10 MinElection (I14).
 //
-// The core knows nothing of blocks. An application that replicates data registers a Hook. The core calls it inline, and
-// the application answers with Commands.
+// The core does not deal with blocks. An application that replicates data registers a Hook. The core calls the Hook
+// inline, and the application answers with Commands.
 //
 // # States
 //
@@ -39,19 +58,20 @@
 // # Durable state
 //
 // HardState holds the cluster id, id, incarnation, boot number, term, vote, configuration, bootstrap promise, and the
-// newest statement of each other member. After a restart a node is a follower of its term. It is sticky to an unknown
-// leader for MinElection (R4), because it may have acknowledged a heartbeat before the restart.
+// newest statement of each other member. After a restart a node is a follower of its term. It may have acknowledged a
+// heartbeat just before the restart, and a lease may rest on that. So it refuses votes for MinElection (R4).
 //
 // # What a driver must do
 //
-//   - Raise Boot and make it durable before New.
+//   - Raise Boot and make it durable before New. Other nodes tell the runs of this node apart by that number.
 //   - Make each HardState durable in the order of Seq, in one queue with the application's writes, then call Durable.
 //     The Messages of a Ready may leave at once: the core holds back those that assert more than is durable.
-//   - Queue the HardState of a Ready before the application queues anything of a later step.
-//   - Publish Status with its Lease before the Messages of the same step leave. A leadership transfer gives up the
-//     lease before it sends TimeoutNow (R22).
-//   - Read the clocks after a message was received for Step, and before anything is sent for Tick. A follower's
-//     stickiness must not begin before the heartbeat was sent.
+//   - Queue the HardState of a Ready before the application queues anything of a later step. Otherwise the application
+//     could acknowledge data of a term that a crash makes this node forget (R1).
+//   - Publish Status with its Lease before the Messages of the same step leave. TimeoutNow lets another node win at
+//     once, so readers must see first that the lease has ended (R22).
+//   - Read the clocks after a message was received for Step, and before anything is sent for Tick. Otherwise a
+//     follower's stickiness could begin, and so end, earlier than the lease that it protects (R21).
 //   - Call Tick at least every quarter of a heartbeat, or after NextTick. If WasStalled, call Stalled before Tick.
 //   - Verify signatures. Remove an ExitNotice or a Statement from a message if the node that it names did not sign it.
 //

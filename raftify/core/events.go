@@ -16,27 +16,29 @@ const (
 	EventConfig                           // another configuration was adopted or installed
 	EventVoteGranted                      // this node's vote for Peer
 	EventVoteRefused                      // Detail has the reason
-	// an operator must look at it; Detail. If Peer is set, its run Seq is the cause
+	// EventAlarm needs an operator's attention. Detail has the text. If Peer is set, its run Seq is the cause.
 	EventAlarm
 	EventRound        // a majority acknowledged heartbeat round Seq (R20)
 	EventBootstrapped // the first configuration was adopted by the bootstrap
 	EventTransfer     // a leadership transfer began, to or from Peer, or was cancelled (Detail)
-	// this leader installed Cfg; Peer is the member that changed, Detail the kind of change
+	// EventReconfigured: this leader installed Cfg. Peer is the member that changed, and Detail the kind of change.
 	EventReconfigured
 	EventJoined      // the first configuration was adopted, as a learner
 	EventJoinRefused // Peer must not join; Detail has the reason
 	EventExitNotice  // an exit notice for run Seq of Peer was accepted (R23)
 	EventSuspected   // the host of the leader, Peer, refused a connection (R23)
-	// the leader, Peer, answered this node's Leave; Detail has the reason of a refusal
+	// EventLeave: the leader, Peer, answered this node's Leave. Detail has the reason of a refusal.
 	EventLeave
-	EventFitness // this node's fitness to lead changed; Detail
-	// this directory is a stale copy and is not used any more, durably; Detail has the reason
+	EventFitness // this node's fitness to lead changed; Detail has the new one
+	// EventStale: this directory is durably marked as a stale copy, and is not used any more. Detail has the reason.
 	EventStale
-	// Cfg, with a changed register, was installed (on the leader) or adopted
+	// EventRegister: this node installed or adopted Cfg, in which only the register has changed.
 	EventRegister
-	// the check of this directory takes longer than MinElection, because members are missing (R3); Detail
+	// EventAwaitsMembers: the startup check takes longer than MinElection, because the members in Detail have not
+	// answered (R3.7).
 	EventAwaitsMembers
-	// this node takes no part in a bootstrap, because Peer is in a cluster; Detail
+	// EventBootstrapRefused: this node takes no part in a bootstrap, because Peer is in a cluster already. Detail has
+	// advice for the operator.
 	EventBootstrapRefused
 )
 

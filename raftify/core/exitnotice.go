@@ -5,6 +5,10 @@ import (
 	"time"
 )
 
+// Most leaders fail because their process ends, not their machine. The voters can then elect a successor before the
+// election timeout, on one of two signs (R23). An exit notice is a proof, and ends stickiness at once. A refused
+// connection is only a hint, and shortens stickiness to the length of the lease.
+
 // ExitNotice states that one run of a node has ended, so this process will never use a lease again (R23). It stays
 // true, so it may arrive late, repeatedly and from any node. The core cannot check that it is true. Sig is the
 // evidence, made with the node's own key. The driver removes an ExitNotice with a wrong signature from a message
@@ -48,17 +52,19 @@ func (c *Core) endsRun(d ExitNotice, s nodeRun) bool {
 	if d.ID != s.id || d.Inc != s.inc {
 		return false
 	}
-	return d.Boot > s.boot || d.Boot == s.boot && d.Session == s.session
+	sameRun := d.Boot == s.boot && d.Session == s.session
+	return d.Boot > s.boot || sameRun
 }
 
-// onExitNotice handles a verified notice. With direct it arrived by itself, and this node may campaign at once.
-// Otherwise it was part of a vote request, and the sender of that campaigns first.
+// onExitNotice handles a verified notice. direct means that the notice arrived by itself, so this node may campaign at
+// once. Otherwise it was part of a vote request, and the sender of that request goes first.
 func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 	if d.ID == c.hs.ID {
 		if d.shown() != (HighWaterMark{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}) {
 			return dropped("exit notice for another run of this node")
 		}
-		// Other nodes may not be sticky to this run any more, and ignore its messages. Only a restart helps.
+		// The notice is false. Other nodes may not be sticky to this run any more, so its lease is not safe. They also
+		// ignore its messages from now on, so only a restart helps.
 		c.alarm(
 			"R23: this node runs, but there is an exit notice for this run: are there two supervisors, or was the " +
 				"notice stolen?")
@@ -73,20 +79,28 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 	if d.shown().Lacks(HighWaterMark{ID: d.ID, Inc: d.Inc, Boot: last.Boot, Session: last.Session}) != "" {
 		return dropped("exit notice for %v, which has started again since", d)
 	}
-	if g, ok := c.exitedRuns[d.ID]; !ok || g.Inc != d.Inc || g.Boot < d.Boot {
+	g, ok := c.exitedRuns[d.ID]
+	isNew := !ok || g.Inc != d.Inc || g.Boot < d.Boot
+	if isNew {
 		if c.exitedRuns == nil {
 			c.exitedRuns = map[NodeID]exitedRun{}
 		}
 		c.exitedRuns[d.ID] = exitedRun{d, now}
 		c.event(Event{Kind: EventExitNotice, Peer: d.ID, Seq: d.Boot})
 		s := last.HighWaterMark
-		s.Boot, s.Session = d.Boot, d.Session
-		_ = c.checkRun(s) // remembers also a run that only its exit notice has shown
+		s.Boot = d.Boot
+		s.Session = d.Session
+		// The run may have ended before any of its messages arrived here. It is remembered all the same, so that a
+		// stale copy cannot start with the same boot number (R3.3).
+		_ = c.checkRun(s)
 	}
+	// Only a notice for the very run that sent the last heartbeat ends stickiness. A notice for an earlier run of the
+	// same node proves nothing about the present lease (R23).
 	if c.stickinessLifted || !c.endsRun(d, c.stickyTo) {
 		return nil
 	}
-	c.stickinessLifted, c.notice = true, &d
+	c.stickinessLifted = true
+	c.notice = &d
 	c.campaignAfterExit(now, d.ID, direct)
 	return nil
 }
@@ -98,17 +112,29 @@ func (c *Core) campaignAfterExit(now Instant, id NodeID, direct bool) {
 		c.sendPreVotes(now)
 		return
 	}
-	if c.role != RoleFollower || !c.selfVoter() || c.leader != id && c.leader != "" || c.fitness == Unable {
+	if !c.mayCampaignEarly() {
+		return
+	}
+	// This node follows a newer leader already.
+	if c.leader != id && c.leader != "" {
 		return
 	}
 	c.timer = timer{now, time.Duration(c.campaignOrder(id)) * c.campaignStagger()}
 	if left := c.stickyFor(now); left > 0 {
-		c.timer.after += left + c.timing.Epsilon // the others received the last heartbeat at about the same time
+		// The other voters received the last heartbeat at about the same time, so they are sticky for about as long.
+		c.timer.after += left + c.timing.Epsilon
 	}
 	if !direct {
+		// Another node is campaigning already. This node waits for one more pass through all turns.
 		c.timer.after += c.campaignStagger() * time.Duration(len(c.hs.Cfg.Members))
 	}
 	c.campaignIfDue(now)
+}
+
+// mayCampaignEarly reports whether this node is one of those that campaign before the election timeout when the leader
+// has exited. A node without reserved disk space is not: it must campaign last (R24).
+func (c *Core) mayCampaignEarly() bool {
+	return c.role == RoleFollower && c.selfVoter() && c.fitness != Unable
 }
 
 // campaignOrder returns this node's place among the voters that campaign after the loss of a leader. They campaign in
@@ -124,17 +150,20 @@ func (c *Core) campaignOrder(lost NodeID) int {
 	return n
 }
 
-// campaignStagger returns the delay between two voters in campaignOrder. It is the interval at which a driver ticks.
+// campaignStagger returns the delay between the turns of two voters after a leader's exit. It is the interval at which
+// a driver ticks.
 func (c *Core) campaignStagger() time.Duration { return c.timing.Heartbeat / 4 }
 
-// campaignIfDue starts the election after a leader's exit when it is this node's turn. A node that is behind or unfit
-// lets all others go first, but only for a moment: it may be behind by a single write that is not done yet. A node
-// without reserved disk space waits for the normal timeout.
+// campaignIfDue starts the election after a leader's exit, when it is this node's turn.
 func (c *Core) campaignIfDue(now Instant) {
-	if !c.leaderGone() || c.role != RoleFollower || !c.selfVoter() || !c.stayOut.expired(now) || !c.mayCampaign() ||
-		c.fitness == Unable {
+	if !c.leaderGone() || !c.mayCampaignEarly() {
 		return
 	}
+	if !c.stayOut.expired(now) || !c.mayCampaign() {
+		return
+	}
+	// For each degree of unfitness this node lets all other members have their turn first. A node that is behind does
+	// so once. That is only a moment, because it may be behind by a single write that is not done yet.
 	turns := int(c.fitness)
 	if c.hook.CampaignDelay() > 0 {
 		turns = max(turns, 1)
@@ -149,7 +178,8 @@ func (c *Core) campaignIfDue(now Instant) {
 // for Timing.Lease after its last contact, instead of MinElection, and then it campaigns (R23). A firewall that
 // rejects connections looks the same, so every lease has to end before that.
 func (c *Core) Suspect(now Instant, id NodeID) {
-	if id != "" && id == c.leader && c.role == RoleFollower && !c.leaderGone() {
+	isLeader := id != "" && id == c.leader
+	if isLeader && c.role == RoleFollower && !c.leaderGone() {
 		c.unreachable = true
 		c.event(Event{Kind: EventSuspected, Peer: id})
 		c.campaignAfterExit(now, id, true)
@@ -157,7 +187,8 @@ func (c *Core) Suspect(now Instant, id NodeID) {
 	c.runCommands(now)
 }
 
-// noteLeaderContact notes a heartbeat. From now on this node is sticky to the run that sent it.
+// noteLeaderContact records a heartbeat. From now on this node is sticky to the run that sent it. Earlier signs of an
+// exit no longer apply, because the answer to this heartbeat extends a lease.
 func (c *Core) noteLeaderContact(now Instant, h Header) {
 	c.lastContact = now
 	c.stickyTo = nodeRun{h.From, h.Inc, h.Boot, h.Session}
@@ -166,11 +197,13 @@ func (c *Core) noteLeaderContact(now Instant, h Header) {
 	c.unreachable = false
 }
 
-// fromExitedRun reports whether a message is from a run that has an exit notice. If such a run still sends messages
-// after an election timeout, the notice was false, and an operator has to know.
+// fromExitedRun reports whether a message is from a run that has an exit notice. Such a message is ignored: a delayed
+// heartbeat would make this node sticky to a dead leader again (R23). If the run still sends messages after an election
+// timeout, the notice was false, and the operator gets an alarm.
 func (c *Core) fromExitedRun(now Instant, h Header) bool {
 	g, ok := c.exitedRuns[h.From]
-	if !ok || g.Inc != h.Inc || h.Boot != g.Boot || h.Session != g.Session {
+	sameRun := g.Inc == h.Inc && g.Boot == h.Boot && g.Session == h.Session
+	if !ok || !sameRun {
 		return false
 	}
 	if now.SinceMin(g.at) >= c.timing.MinElection {

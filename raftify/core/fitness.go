@@ -12,15 +12,19 @@ var ErrUnfit = errors.New("target is not fit to lead")
 // on it. A leader that no voter can replace goes on, whatever its fitness.
 type Fitness uint8
 
-// The degrees of fitness, best first.
+// The degrees of fitness, best first: a smaller value is fitter. A leader transfers leadership to a fitter voter.
 const (
-	Fit Fitness = iota // may lead
-	// is healthy, but small or far away: transfers leadership to a fit voter, and campaigns after those
+	// Fit is a node that may lead.
+	Fit Fitness = iota
+	// LastResort is a node that is healthy, but small or far away. It campaigns after the fit voters.
 	LastResort
-	Unfit // transfers leadership to a fitter voter, and campaigns late
-	// has no reserved disk space: transfers leadership to a fitter voter, and campaigns last (R24)
+	// Unfit is a node that would lead badly at present. It campaigns later still.
+	Unfit
+	// Unable is a node without reserved disk space. It campaigns last, but it does campaign: if all disks are full, the
+	// cluster still needs a leader for reads (R24).
 	Unable
-	Leaving // is about to stop: never campaigns
+	// Leaving is a node that is about to stop. It does not campaign.
+	Leaving
 )
 
 // String returns the name for logs and for the status API.
@@ -59,6 +63,8 @@ func (c *Core) SetFitness(now Instant, f Fitness) {
 	if f == c.fitness {
 		return
 	}
+	// The node was healthy, or is healthy again. Its next trouble begins with a transfer at once, without the back-off
+	// of the last one.
 	if min(f, c.fitness) <= LastResort {
 		c.transferTries = transferBackoff{}
 	}
@@ -66,7 +72,7 @@ func (c *Core) SetFitness(now Instant, f Fitness) {
 	c.event(Event{Kind: EventFitness, Detail: f.String()})
 	c.observe(now)
 	c.transferIfUnfit(now)
-	if f == Leaving && (c.role == RolePreCandidate || c.role == RoleCandidate) {
+	if f == Leaving && c.isCampaigning() {
 		c.stepDown(now, "about to stop", 0)
 	}
 	c.runCommands(now)
@@ -74,7 +80,9 @@ func (c *Core) SetFitness(now Instant, f Fitness) {
 
 // fitnessDelay is added to the election timeout of a node that should not lead, so that others campaign first. A node
 // without reserved disk space waits for at least four election timeouts in which nobody else is elected (R24).
-// Fitness is never a reason to refuse a vote (R4).
+//
+// Fitness only delays a campaign. It is never a reason to refuse a vote, because the unfit node may be the only one
+// that reaches a majority (R4).
 func (c *Core) fitnessDelay() time.Duration {
 	switch c.fitness {
 	case LastResort:
@@ -88,17 +96,23 @@ func (c *Core) fitnessDelay() time.Duration {
 	return 0
 }
 
-// mayCampaign reports whether this node may campaign. It may not during the check of its directory, and not if its
-// application could not finish a takeover. A leaving node campaigns only before the first takeover, because the others
-// learn the first configuration from the pre-vote of the node that made it.
+// mayCampaign reports whether anything other than a timer keeps this node from campaigning.
 func (c *Core) mayCampaign() bool {
-	return (c.fitness != Leaving || c.hs.Cfg.Version.CTerm == 0) && !c.startupCheck.on && c.hook.CanCampaign()
+	// A node that is about to stop would only cause a second election. It does campaign before the cluster's first
+	// takeover, because the others learn the first configuration from the pre-vote of the node that made it.
+	if c.fitness == Leaving && c.hs.Cfg.Version.CTerm != 0 {
+		return false
+	}
+	// A campaign is a vote for oneself, and a directory that may be a stale copy must not vote (R3.7).
+	if c.startupCheck.on {
+		return false
+	}
+	return c.hook.CanCampaign()
 }
 
-// transferIfUnfit transfers leadership to a voter that answers and is fitter than this leader. It waits until that
-// voter has caught up, because each attempt stops the proposals.
+// transferIfUnfit transfers leadership to a voter that answers and is fitter than this leader (R22).
 func (c *Core) transferIfUnfit(now Instant) {
-	if c.fitness == Fit || c.role != RoleLeader || c.takingOver || c.transfer != nil {
+	if c.fitness == Fit || !c.isActiveLeader() || c.transfer != nil {
 		return
 	}
 	if n := c.transferTries.tries; n > 0 {
@@ -108,8 +122,14 @@ func (c *Core) transferIfUnfit(now Instant) {
 		}
 	}
 	to := c.bestTarget(now)
-	if to == "" || c.acks[to].fitness >= c.fitness ||
-		(c.hook.AwaitsVoters() || !c.hook.CaughtUp(to)) && !c.hook.TransferReady(to) {
+	if to == "" || c.acks[to].fitness >= c.fitness {
+		return
+	}
+	// Each attempt stops the proposals, so it should begin only when it is likely to succeed. Normally it is enough
+	// that the target has nearly caught up. While the application waits for new voters the target must have everything,
+	// because a transfer that drags on would block the changes of the configuration.
+	closeEnough := !c.hook.AwaitsVoters() && c.hook.CaughtUp(to)
+	if !closeEnough && !c.hook.TransferReady(to) {
 		return
 	}
 	c.transferTries = transferBackoff{now, c.transferTries.tries + 1}

@@ -7,6 +7,11 @@ import (
 	"time"
 )
 
+// A node whose data directory was restored from a backup has forgotten votes and acknowledgements, and cannot notice
+// that by itself. So each node remembers how far the others have come, and refuses a run that begins with less (R3.3).
+// This file has that memory. startupcheck.go makes a new run ask before it votes, and restoreddir.go stops a run that
+// was refused.
+
 // Position is the promised position: how much of the application's data a node has acknowledged as durable.
 type Position struct {
 	Synced Term
@@ -18,8 +23,8 @@ func (p Position) Compare(o Position) int {
 	return cmp.Or(cmp.Compare(p.Synced, o.Synced), cmp.Compare(p.Height, o.Height))
 }
 
-// HighWaterMark is what one run of a node has shown to others. A later run of the same directory must begin with at
-// least as much, otherwise the directory is a stale copy (R3).
+// HighWaterMark is what one run of a node has shown to others. On an intact directory Boot, Term, Cfg and Pos never
+// fall. So if a later run begins with less, its directory is a stale copy (R3.3).
 type HighWaterMark struct {
 	ID            NodeID
 	Inc           Inc
@@ -29,7 +34,8 @@ type HighWaterMark struct {
 	Pos           Position
 }
 
-// Statement is a node's signed description of its own run.
+// Statement is a node's signed description of its own run. Other members store it, and can later prove with it that a
+// copy of the directory is stale (R3.4).
 type Statement struct {
 	HighWaterMark
 	// Sig is made with the node's own key, or nil without a key. The driver removes a statement with a wrong
@@ -42,16 +48,18 @@ type run struct{ boot, session uint64 }
 
 func (s HighWaterMark) run() run { return run{s.Boot, s.Session} }
 
-// Lacks compares a run that has shown s with what its incarnation has shown before, o. It returns what is missing in
-// s, or "". All checks for stale copies of a directory use it: with the node's own records, with the memory of its
-// peers, and with evidence.
+// Lacks compares a run that has shown s with what its incarnation has shown before, o. It returns a description of what
+// is missing in s, or "" if nothing is. All checks for stale copies use it: against the node's own record, against the
+// memory of its peers, and against evidence (R3.3).
 func (s HighWaterMark) Lacks(o HighWaterMark) string {
 	switch {
 	case s.ID != o.ID || s.Inc != o.Inc || s.run() == o.run():
+		// Different directories are not comparable. Within one run a lower value is only a delayed message.
 		return ""
 	case s.Boot < o.Boot:
 		return fmt.Sprintf("it is run %d of this directory, but run %d was seen before", s.Boot, o.Boot)
 	case s.Boot == o.Boot:
+		// The sessions differ, so two processes have started from the same state of the directory.
 		return fmt.Sprintf("another run %d of this directory was seen before", o.Boot)
 	case s.Term < o.Term:
 		return fmt.Sprintf("it is in term %d, but was in term %d before", s.Term, o.Term)
@@ -95,11 +103,17 @@ func (c *Core) signStatement(s HighWaterMark) Statement {
 
 // memory is what this node remembers of a member.
 type memory struct {
-	HighWaterMark               // the newest run that counts, with the greatest values of all runs so far
-	past          HighWaterMark // the same when that run began
-	ended         [4]run        // earlier runs that counted, the newest first; a stale copy has none of them
-	refused       run           // the newest run that does not count
-	// statement is the newest statement of the member, or zero. It is part of the hard state.
+	// HighWaterMark names the newest run that counts, and has the greatest values of all runs so far.
+	HighWaterMark
+	// past is what HighWaterMark was when that run appeared. The run is compared with past, not with its own later
+	// values, because its messages may arrive out of order.
+	past HighWaterMark
+	// ended has the earlier runs that counted, the newest first. It tells a delayed message from a stale copy, which
+	// starts with a new session.
+	ended [4]run
+	// refused is the newest run that does not count.
+	refused run
+	// statement is the newest statement of the member, or zero. Only this field is part of the hard state.
 	statement Statement
 }
 
@@ -111,14 +125,16 @@ func (c *Core) memoryOf(id NodeID, inc Inc) memory {
 	return memory{HighWaterMark: HighWaterMark{ID: id, Inc: inc}}
 }
 
-// shownBy returns what the header of a message shows of its sender's run. Values that are not in the header are taken
-// from memory.
+// shownBy returns what the header of a message shows of its sender's run. A header has no configuration version and no
+// position. These are filled in with the values that checkRun compares them with, so they neither fail the check nor
+// raise the mark.
 func (c *Core) shownBy(h Header) HighWaterMark {
 	m := c.memoryOf(h.From, h.Inc)
 	s := m.HighWaterMark
 	if m.run() == (run{h.Boot, h.Session}) {
 		s = m.past
-		s.ID, s.Inc = h.From, h.Inc
+		s.ID = h.From
+		s.Inc = h.Inc
 	}
 	s.Boot = h.Boot
 	s.Session = h.Session
@@ -126,23 +142,29 @@ func (c *Core) shownBy(h Header) HighWaterMark {
 	return s
 }
 
-// checkRun decides whether a run counts: it must have shown at least as much as its incarnation had shown before
-// (R3).
+// checkRun returns an error if a run has shown less than its incarnation had shown before, because its directory is
+// then a stale copy. Otherwise it raises the remembered mark to s (R3.3).
 func (c *Core) checkRun(s HighWaterMark) error {
 	m := c.memoryOf(s.ID, s.Inc)
-	before, present := m.HighWaterMark, s.run() == m.run()
+	before := m.HighWaterMark
+	present := s.run() == m.run()
 	if present {
 		before = m.past
 	}
 	why := s.Lacks(before)
 	switch {
 	case s.run() == m.refused:
+		// A refused run stays refused. It may have reached a higher term since, but what it has forgotten is still
+		// lost.
 		c.sendEvidence(m)
 		return dropped("run %d of %s does not count", s.Boot, s.ID)
-	case why != "" && slices.Contains(m.ended[:], s.run()): // a late message
+	case why != "" && slices.Contains(m.ended[:], s.run()):
+		// This is a delayed message of a run that once counted, and no reason for an alarm.
 		c.sendEvidence(m)
 		return dropped("run %d of %s has ended: %s", s.Boot, s.ID, why)
 	case why != "":
+		// The run may have counted so far, because its first messages showed only the boot number and the term. What it
+		// has added to the mark is taken back.
 		if present {
 			m.HighWaterMark = m.past
 		}
@@ -157,6 +179,7 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		c.sendEvidence(m)
 		return dropped("run %d of %s does not count: %s", s.Boot, s.ID, why)
 	}
+	// A new run has appeared, and counts.
 	if !present {
 		m.past = m.HighWaterMark
 		copy(m.ended[1:], m.ended[:])
@@ -169,7 +192,8 @@ func (c *Core) checkRun(s HighWaterMark) error {
 	return nil
 }
 
-// dropAcks drops the acknowledgements of a member, since its directory may lack what it acknowledged.
+// dropAcks forgets which configuration and which data a member has acknowledged, since its directory may lack them now.
+// The time of its last answer to a heartbeat is kept: a restarted node is sticky, whatever its directory has.
 func (c *Core) dropAcks(id NodeID) {
 	if a, ok := c.acks[id]; ok {
 		a.cfgKey = ConfigVersion{}
@@ -178,15 +202,17 @@ func (c *Core) dropAcks(id NodeID) {
 	c.hook.Forget(id)
 }
 
-// Acknowledged applies R3 to an acknowledgement of the application's data that Admit has accepted. If it returns
-// false, the application must ignore the acknowledgement, because its sender once acknowledged more.
+// Acknowledged checks an acknowledgement of the application's data, after Admit has accepted its message. It returns
+// false if an earlier run of the sender has acknowledged more. The sender then runs on a stale copy, and the
+// application must ignore the acknowledgement (R3.3).
 func (c *Core) Acknowledged(h Header, pos Position) bool {
 	s := c.shownBy(h)
 	s.Pos = pos
 	return c.checkRun(s) == nil
 }
 
-// stepStatement handles a member's statement of its own present run.
+// stepStatement checks a member's statement of its own present run, and keeps it as evidence against older copies of
+// that directory (R3.4).
 func (c *Core) stepStatement(h Header, s Statement) error {
 	if s.ID != h.From || s.Inc != h.Inc || s.run() != (run{h.Boot, h.Session}) {
 		return dropped("%s sends a statement of another run", h.From)
@@ -195,7 +221,10 @@ func (c *Core) stepStatement(h Header, s Statement) error {
 		return err
 	}
 	m := c.seen[s.ID]
-	if old := m.statement.HighWaterMark; old.run() != s.run() || old.with(s.HighWaterMark) != old {
+	// Statements may arrive out of order. Within one run, only one that shows more replaces the stored one.
+	old := m.statement.HighWaterMark
+	showsMore := old.with(s.HighWaterMark) != old
+	if old.run() != s.run() || showsMore {
 		m.statement = s
 		c.seen[s.ID] = m
 		c.statementsChanged = true
@@ -231,18 +260,22 @@ func (c *Core) untilStatement(now Instant) time.Duration {
 	return every - now.SinceMin(c.statementSent)
 }
 
+// statementOutdated reports whether the term or the configuration has changed since this node's newest statement.
 func (c *Core) statementOutdated() bool {
 	return c.durableTerm != c.ownStatement.Term || c.durableCfg.Version != c.ownStatement.Cfg
 }
 
-// tickStatement sends this node's statement to all members when it is due. New statements of others are part of each
-// write. They get one of their own only after a second without a change, so a change of the register costs one write.
+// tickStatement sends this node's statement to all members when it is due (R3.4).
 func (c *Core) tickStatement(now Instant) {
 	if c.startupCheck.on || c.untilStatement(now) > 0 {
 		return
 	}
 	c.statementSent = now
-	c.writeStatements = c.writeStatements || c.statementsChanged && !c.statementOutdated()
+	// New statements of other members are part of each write of the hard state. They get a write of their own only
+	// after a second without a change. Otherwise each change of the register would cost two writes.
+	if c.statementsChanged && !c.statementOutdated() {
+		c.writeStatements = true
+	}
 	if s := c.HighWaterMark(); s != c.ownStatement.HighWaterMark {
 		c.ownStatement = c.signStatement(s)
 	}

@@ -17,8 +17,9 @@ type Report struct {
 type Hook interface {
 	// Observe passes the term, role and leader after each change, before anything else happens in the new state.
 	Observe(now Instant, s Status)
-	// Report returns the attachment to a vote. It is called after the vote is durable (R1), and must describe only
-	// durable state of the application.
+	// Report returns the attachment to a vote: a description of the application's data, from which the winner chooses
+	// the best. It is called after the vote is durable, when the node can no longer acknowledge anything to an older
+	// leader. It must describe only durable data (R1).
 	Report() []byte
 	// Position returns the promised position, all of it durable. It never falls, also across restarts. An application
 	// without one returns the zero value.
@@ -36,26 +37,31 @@ type Hook interface {
 	LeaderHeartbeat(now Instant, from NodeID, term Term, attachment []byte)
 	// Tick lets time pass.
 	Tick(now Instant)
-	// CampaignDelay is added to the election timeout. It is positive when this node is behind (R4).
+	// CampaignDelay is added to the election timeout. It is positive when this node is behind, so that a node with a
+	// shorter takeover wins first (R4).
 	CampaignDelay() time.Duration
-	// CanCampaign reports whether this node could finish a takeover (R25). While it returns false, the node votes but
-	// does not campaign, not even after a TimeoutNow.
+	// CanCampaign reports whether this node could finish a takeover. It could not, for example, while it lacks data
+	// that it has acknowledged (R25). While CanCampaign returns false, the node votes but does not campaign, not even
+	// after a TimeoutNow.
 	CanCampaign() bool
 	// Transferring reports that a leadership transfer began (stop proposing) or was cancelled (go on). If the
 	// leadership ends, only Observe is called.
 	Transferring(now Instant, on bool)
-	// TransferReady reports whether id has everything that this leader has (match == tip in R22).
+	// TransferReady reports whether id has acknowledged everything that this leader has, so that its takeover needs to
+	// fetch nothing (R22).
 	TransferReady(id NodeID) bool
 	// MayReconfigure reports whether a majority of the newest observed configuration has acknowledged, in this term,
-	// everything that is committed and the takeover (R14). The core calls it on a leader whose takeover is done.
+	// the result of the takeover and everything that is committed. Otherwise a further change could move the majority
+	// away from the nodes that have the data (R14). The core calls it only on a leader whose takeover is done.
 	MayReconfigure() bool
-	// CaughtUp reports whether id, which may be a learner, has nearly everything that this leader has (R17).
+	// CaughtUp reports whether id, which may be a learner, has nearly everything that this leader has. Only such a
+	// learner is promoted, because a voter that is behind could stall the commits (R17).
 	CaughtUp(id NodeID) bool
-	// Outdated reports whether id, a member that answers, cannot take part in anything new. It counts as a silent voter
-	// (R16).
+	// Outdated reports whether id answers heartbeats, but cannot acknowledge new data, for example because its program
+	// is too old. Its vote is then as useless as that of a silent voter, and it is demoted like one (R16).
 	Outdated(id NodeID) bool
-	// AwaitsVoters reports whether the application stalls until other members have votes. Then they get them at
-	// once (R17).
+	// AwaitsVoters reports whether the application is stalled until other members have votes. Learners that have caught
+	// up are then promoted without the usual wait (R17).
 	AwaitsVoters() bool
 	// Commands returns the queued commands and clears the queue.
 	Commands() []Command
@@ -66,21 +72,23 @@ type CommandKind uint8
 
 // The commands of a Hook.
 const (
-	// CmdTakeoverWriting: the application has queued its takeover record. The core writes cfg.cterm := Term with it.
+	// CmdTakeoverWriting: the application has queued the write of the data that it has adopted. The core labels its
+	// configuration with Term, and calls TakeoverDurable when that is durable.
 	CmdTakeoverWriting CommandKind = iota + 1
 	// CmdTakeoverDone: the takeover is durable, and the leader may act.
 	CmdTakeoverDone
 	// CmdProgress: the takeover has made progress. Its time limit starts again.
 	CmdProgress
-	// CmdMoreVotes: the takeover cannot succeed with the reports so far. The core asks the other voters too. Any
-	// majority that has voted for this node in Term will do (R6).
+	// CmdMoreVotes: the takeover cannot succeed with the reports so far, so the core asks the other voters too. Any
+	// majority that has voted for this node in Term will do, because each has all committed data (R6).
 	CmdMoreVotes
-	// CmdCommitted: something was committed. The limits that double start again.
+	// CmdCommitted: something was committed, so the cluster works. The time limits that double with each failure return
+	// to their first values.
 	CmdCommitted
 	// CmdStepDown: give up leadership, and do not campaign for StayOut election timeouts.
 	CmdStepDown
-	// CmdObserveTerm: a commit certificate has shown that Term has a leader. The core raises its term and closes the
-	// vote (R11).
+	// CmdObserveTerm: a commit certificate has shown that Term has a leader. The core raises its term and votes for
+	// nobody in it, so that the term gets no second leader (R11).
 	CmdObserveTerm
 )
 

@@ -2,15 +2,16 @@ package core
 
 import "fmt"
 
-// joinRequest is a node's request to join. The leader acts on it after the node has repeated the token, so a request
-// that was delayed in the network has no effect.
+// joinRequest is a node's request to join, as the leader records it. The leader answers with a random token, and acts
+// only after the node has repeated the token. So a request that was delayed in the network has no effect. It could
+// otherwise replace a member by an incarnation or an address that no longer exists.
 type joinRequest struct {
 	inc       Inc
 	addr      string
 	token     uint64
-	confirmed bool
-	since     Instant // first request
-	at        Instant
+	confirmed bool    // the node has repeated the token
+	since     Instant // when the first request arrived
+	at        Instant // when the newest one arrived
 }
 
 // announcedAddr is the address that a node has given for itself.
@@ -19,15 +20,16 @@ type announcedAddr struct {
 	addr string
 }
 
-// AnnouncedAddr returns the address that the receiver of m has given in a Join and that is not in the configuration
-// yet, because the node is joining or has moved. If there is none, it returns "". The address of another incarnation
-// is used only for the answer to that one.
+// AnnouncedAddr returns the address that the receiver of m has given in a Join, if the configuration does not have it
+// yet, because the node is joining or has moved. Otherwise it returns "".
 func (c *Core) AnnouncedAddr(m Message) string {
 	g, ok := c.mem.announced[m.To]
 	if !ok {
 		return ""
 	}
 	mem, known := c.hs.Cfg.Member(m.To)
+	// The Join came from another incarnation than the member's. That one gets only the answer to its Join. All other
+	// messages still belong to the member.
 	if known && mem.Inc != g.inc && m.Type != MsgJoinResp {
 		return ""
 	}
@@ -61,8 +63,8 @@ func (c *Core) LostVoters(now Instant) (ids []NodeID) {
 	return ids
 }
 
-// sendJoins sends a Join to every node that this one knows. A member without a leader sends it as well: it may have
-// been removed, and nobody else would send it the configuration.
+// sendJoins sends a Join to every node that this one knows. A member without a leader sends Joins as well, because it
+// may have been removed, and nobody sends the configuration to a removed node unasked (R26.11).
 func (c *Core) sendJoins() {
 	to := map[NodeID]bool{}
 	for _, p := range c.opt.Peers {
@@ -81,9 +83,11 @@ func (c *Core) sendJoins() {
 	}
 }
 
-// stepJoin answers a node that wants to join, or to know whether it is a member. It is exempt from R3.
+// stepJoin answers a node that wants to join, or to know whether it is a member. The sender need not be a member, so
+// checkSender does not apply (R3.1). Every node answers with its configuration, which leads the sender to the present
+// members. Only the leader records the request (R26.9).
 func (c *Core) stepJoin(now Instant, m Message) error {
-	if c.hs.Cfg.Version.Ver == 0 {
+	if !c.hasConfig() {
 		return dropped("join of %s: no configuration yet", m.From)
 	}
 	if m.ClusterID != (ClusterID{}) && m.ClusterID != c.hs.ClusterID {
@@ -92,27 +96,33 @@ func (c *Core) stepJoin(now Instant, m Message) error {
 	if m.Inc == (Inc{}) || m.Addr == "" {
 		return dropped("join of %s without an incarnation or address", m.From)
 	}
-	if last := c.memoryOf(m.From, m.Inc); c.shownBy(m.Header).Lacks(last.HighWaterMark) != "" {
+	// A stale copy must not come back by joining under its old incarnation (R3.3).
+	last := c.memoryOf(m.From, m.Inc)
+	if c.shownBy(m.Header).Lacks(last.HighWaterMark) != "" {
 		c.sendEvidence(last)
 		return dropped("join of %s, boot %d after %d", m.From, m.Boot, last.Boot)
 	}
 	c.mem.announced = setBounded(c.mem.announced, m.From, announcedAddr{m.Inc, m.Addr})
 	cfg := c.durableCfg
 	r := Message{Type: MsgJoinResp, Cfg: &cfg}
-	if c.role == RoleLeader && !c.takingOver && c.opt.Membership != nil {
+	if c.isActiveLeader() && c.opt.Membership != nil {
 		r.Seq = c.noteJoin(now, m)
 	}
 	c.sendDurable(m.From, r, false)
 	return nil
 }
 
-// noteJoin returns the token that the node must repeat, or 0 if it is a member already or must not join.
+// noteJoin records a request to join or to move. It returns the token that the node must repeat, or 0 if there is
+// nothing to change or the node must not join.
 func (c *Core) noteJoin(now Instant, m Message) uint64 {
 	had, known := c.hs.Cfg.Member(m.From)
-	if known && had.Inc == m.Inc && had.Addr == m.Addr {
+	isMember := known && had.Inc == m.Inc
+	if isMember && had.Addr == m.Addr {
 		return 0
 	}
-	if why := c.joinRefusal(m); why != "" && (!known || had.Inc != m.Inc) {
+	// A member that only has a new address needs no permission.
+	why := c.joinRefusal(m)
+	if why != "" && !isMember {
 		c.event(Event{Kind: EventJoinRefused, Peer: m.From, Detail: why})
 		return 0
 	}
@@ -120,24 +130,27 @@ func (c *Core) noteJoin(now Instant, m Message) uint64 {
 	if !ok || j.inc != m.Inc || j.addr != m.Addr {
 		j = joinRequest{inc: m.Inc, since: now, token: 1 + uint64(c.opt.Rand(1<<62))}
 	}
-	// The old incarnation may have exited a moment ago. If it has answered since the new one asked first, both run.
+	// A new incarnation usually means that the old one has lost its disk. But if the old one has answered a heartbeat
+	// since the new one first asked, both are running under one id.
 	if known && had.Inc != m.Inc && c.silentSince(now, m.From) < now.SinceMin(j.since) {
 		c.event(Event{Kind: EventAlarm, Peer: m.From, Detail: fmt.Sprintf("two nodes are configured as %s: "+
 			"the machine at %s asks to join while the member at %s answers. Stop the first one", m.From, m.Addr,
 			had.Addr)})
 	}
-	j.addr, j.at = m.Addr, now
+	j.addr = m.Addr
+	j.at = now
 	j.confirmed = j.confirmed || m.Seq == j.token
 	c.mem.joinRequests = setBounded(c.mem.joinRequests, m.From, j)
 	return j.token
 }
 
-// stepJoinResp learns the addresses of the members, and repeats the leader's token.
+// stepJoinResp learns the addresses of the members, and repeats the leader's token. A node without a configuration does
+// not adopt the one in the answer: it enters the cluster only through enterCluster (R26.9).
 func (c *Core) stepJoinResp(now Instant, m Message) error {
 	if m.Cfg == nil || m.Cfg.Version.Ver == 0 || c.opt.Membership == nil {
 		return dropped("answer of %s without a configuration", m.From)
 	}
-	if c.hs.Cfg.Version.Ver > 0 {
+	if c.hasConfig() {
 		if m.ClusterID != c.hs.ClusterID {
 			return dropped("answer of cluster %v", m.ClusterID)
 		}
@@ -148,9 +161,13 @@ func (c *Core) stepJoinResp(now Instant, m Message) error {
 	for _, x := range m.Cfg.Members {
 		c.mem.learnedAddrs = setBounded(c.mem.learnedAddrs, x.ID, x.Addr)
 	}
-	if x, in := m.Cfg.Member(c.hs.ID); in && x.Inc == c.hs.Inc && x.Addr == c.opt.Addr || m.Seq == 0 {
+	self, listed := m.Cfg.Member(c.hs.ID)
+	upToDate := listed && self.Inc == c.hs.Inc && self.Addr == c.opt.Addr
+	hasToken := m.Seq != 0
+	if upToDate || !hasToken {
 		return nil
 	}
+	// Only a new token is repeated at once. Each Join gets an answer, so the two nodes would otherwise never stop.
 	if c.mem.tokens[m.From] != m.Seq {
 		c.mem.tokens = setBounded(c.mem.tokens, m.From, m.Seq)
 		c.sendDurable(m.From, Message{Type: MsgJoin, Addr: c.opt.Addr, Seq: m.Seq}, false)
@@ -158,10 +175,12 @@ func (c *Core) stepJoinResp(now Instant, m Message) error {
 	return nil
 }
 
-// admitNext takes the next step for the nodes that want to join, and reports whether it took one. A node that has
-// lost its disk replaces its old incarnation in steps that each satisfy R14: the voter is demoted, the learner is
-// replaced by the new incarnation, and that is promoted like any other (R26). With onlyMoves it
-// changes nothing but addresses.
+// admitNext makes the next change for the nodes that want to join or have moved, and reports whether it made one. With
+// onlyMoves it changes nothing but addresses.
+//
+// A node that has lost its disk replaces its old incarnation in three changes: the old voter is demoted, the new
+// incarnation replaces it as a learner, and that learner is promoted like any other. To exchange two voters in one
+// change would not be safe (R14, R26.10).
 func (c *Core) admitNext(now Instant, onlyMoves bool) bool {
 	if c.hasMoved() && c.tryChange(now, ChangeMove, Member{ID: c.hs.ID, Addr: c.opt.Addr}) {
 		return true
@@ -171,12 +190,15 @@ func (c *Core) admitNext(now Instant, onlyMoves bool) bool {
 		m, known := c.hs.Cfg.Member(id)
 		switch {
 		case !j.confirmed:
+			// The request may be a delayed one, see joinRequest.
 		case known && m.Inc == j.inc:
 			if c.tryChange(now, ChangeMove, Member{ID: id, Inc: j.inc, Addr: j.addr}) {
 				return true
 			}
 		case onlyMoves:
-		case known && c.silentSince(now, id) < 4*c.timing.MinElection: // the old incarnation answers again
+			// All cases below change the members.
+		case known && c.silentSince(now, id) < 4*c.timing.MinElection:
+			// The old incarnation has answered recently. A member that works is not replaced.
 		case known && m.Voter:
 			if c.tryChange(now, ChangeDemote, Member{ID: id, Inc: m.Inc}) {
 				return true
@@ -193,6 +215,8 @@ func (c *Core) admitNext(now Instant, onlyMoves bool) bool {
 // of members are recorded too: two members that have moved would not find each other.
 func (c *Core) SetPaused(paused bool) { c.mem.paused = paused }
 
+// tryChange reports whether Reconfigure has installed a change. Automatic changes are tried again with a later tick, so
+// the reason for a refusal does not matter.
 func (c *Core) tryChange(now Instant, kind ChangeKind, m Member) bool {
 	return c.Reconfigure(now, Change{Kind: kind, Member: m}) == nil
 }

@@ -8,21 +8,32 @@ import (
 	"time"
 )
 
+// tickLeader sends the heartbeats, and steps down if this leader can no longer do its work.
 func (c *Core) tickLeader(now Instant) {
-	if lost := c.lostQuorum(now); lost && !c.inStallGrace(now) {
+	// A leader without a majority can commit nothing, and the others may be electing a successor. It steps down, so
+	// that clients and the application stop relying on it (R18).
+	lost := c.lostQuorum(now)
+	if lost && !c.inStallGrace(now) {
 		c.stepDown(now, "no majority answers heartbeats", 0)
 		return
-	} else if !lost {
+	}
+	if !lost {
 		c.stallGrace.spent = false
 	}
+	// The heartbeats of a winner keep all voters sticky. If its takeover is stuck, it has to make room itself (R6).
 	if c.takingOver && now.SinceMax(c.progressAt) > c.withBackoff(2*c.timing.MinElection) {
 		c.failures++
 		c.stepDown(now, "takeover makes no progress", 1)
-		c.stayOut.after = c.withBackoff(c.stayOut.after) // otherwise it wins again before voters that campaign late
+		// It stays out longer after each failure. Otherwise it would always win again before the voters that campaign
+		// late.
+		c.stayOut.after = c.withBackoff(c.stayOut.after)
 		return
 	}
+	// The application proposes nothing during a transfer, so each of its two phases has a time limit (R22).
 	if c.transfer != nil && now.SinceMax(c.transfer.start) > c.timing.MinElection {
 		if c.transfer.sent {
+			// A delayed TimeoutNow may still elect the target at any moment. This leader could never have a lease again
+			// in this term, so it does not go on.
 			c.stepDown(now, "the transfer target did not take over", 1)
 			return
 		}
@@ -41,53 +52,70 @@ func (c *Core) tickLeader(now Instant) {
 	c.transferIfUnfit(now)
 }
 
-// broadcastHB sends a heartbeat to every other member. The lease counts from this moment. A member that has
-// acknowledged the configuration, and still answers, does not get it again: a long configuration would need a
-// connection for each heartbeat.
+// broadcastHB sends a heartbeat to every other member, and records the time. A lease counts from this moment, because a
+// voter cannot have received the heartbeat any earlier (R21).
 func (c *Core) broadcastHB(now Instant) {
 	c.hbSeq++
 	c.lastHB = now
 	c.sent = append(c.sent, sentHB{c.hbSeq, now})
+	// An answer to a heartbeat this old could extend neither the lease nor the leadership.
 	for len(c.sent) > 1 && now.SinceMin(c.sent[0].at) > 2*c.timing.MinElection {
 		c.sent = c.sent[1:]
 	}
-	cfg := c.durableCfg // of R14: this node's own copy is durable first
+	// Other nodes get a configuration only once it is durable here. The application counts acknowledgements with the
+	// durable configuration, so no other node may be ahead of that one (R10, R14).
+	cfg := c.durableCfg
 	att := c.hook.HeartbeatAttachment()
 	for _, m := range c.hs.Cfg.Members {
 		if m.ID == c.hs.ID {
 			continue
 		}
 		hb := Message{Type: MsgHB, Seq: c.hbSeq, Attachment: att}
+		// A member that has acknowledged the configuration, and still answers, does not get it again. A long
+		// configuration does not fit a datagram, and would need a connection for each heartbeat.
 		if c.acks[m.ID].cfgKey != cfg.Version || !c.answers(now, m.ID) {
 			hb.Cfg = &cfg
 		}
 		c.send(m.ID, hb)
 	}
+	// A single voter is its own majority, and gets no answer that would finish its rounds.
 	c.finishRounds()
 }
 
+// stepHBAck records a member's answer to a heartbeat. The quorum check, the lease, reads and changes of the
+// configuration all rest on these answers.
 func (c *Core) stepHBAck(now Instant, m Message) {
 	if c.role != RoleLeader {
 		return
 	}
+	// The heartbeat is too old, or was not sent in this term. Either way its send time is unknown.
 	if len(c.sent) == 0 || m.Seq < c.sent[0].seq || m.Seq > c.hbSeq {
-		return // outdated, or not sent in this term
+		return
 	}
+	// Answers may arrive out of order. A second answer to the same heartbeat counts only if it reports a newer
+	// configuration, see acknowledge.
 	a := c.acks[m.From]
-	if a.received && (m.Seq < a.seq || m.Seq == a.seq && m.CfgVersion.Compare(a.cfgKey) <= 0) {
-		return // a repeated answer counts only if it reports a newer configuration
+	older := m.Seq < a.seq
+	repeated := m.Seq == a.seq && m.CfgVersion.Compare(a.cfgKey) <= 0
+	if a.received && (older || repeated) {
+		return
 	}
 	c.acks[m.From] = ackState{
-		received: true, sent: c.sent[m.Seq-c.sent[0].seq].at, seq: m.Seq, cfgKey: m.CfgVersion, reachableKnown: m.OK,
-		reachable: m.Reachable,
-		fitness:   m.Fitness,
-		lease:     c.protectedLease(m),
+		received:       true,
+		sent:           c.sent[m.Seq-c.sent[0].seq].at,
+		seq:            m.Seq,
+		cfgKey:         m.CfgVersion,
+		reachableKnown: m.OK,
+		reachable:      m.Reachable,
+		fitness:        m.Fitness,
+		lease:          c.protectedLease(m),
 	}
 	c.finishRounds()
 	c.finishLeaves(now)
 }
 
-// protectedLease returns the lease duration by the timings of the sender of an HBAck (R21).
+// protectedLease returns the longest lease that the sender of an HBAck protects with its stickiness. The sender may
+// have shorter timings than this leader (R21). If the answer has no duration, the timings are taken to be the same.
 func (c *Core) protectedLease(ack Message) time.Duration {
 	if len(ack.Attachment) != 8 {
 		return c.timing.LeaseDuration()
@@ -95,9 +123,12 @@ func (c *Core) protectedLease(ack Message) time.Duration {
 	return max(time.Duration(binary.BigEndian.Uint64(ack.Attachment)), 0)
 }
 
-// majoritySent returns the quorum time: the majority-th newest send time of acknowledged heartbeats among the voters.
-// This node counts as now. A voter that has acknowledged none counts as floor. ok is false if fewer than a majority
-// have acknowledged one.
+// majoritySent returns the quorum time: the latest time such that a majority of the voters has acknowledged a heartbeat
+// that was sent then or later. For example, if the two followers of three voters have acknowledged the heartbeats sent
+// at 10 and at 30, the leader and the second follower are a majority, and the quorum time is 30.
+//
+// This node counts with now. A voter that has acknowledged no heartbeat counts with floor. ok is false if the result is
+// floor for that reason.
 func (c *Core) majoritySent(now, floor Instant) (at Instant, ok bool) {
 	sent := make([]sentHB, 0, len(c.hs.Cfg.Members))
 	ever := 0
@@ -125,20 +156,31 @@ func (c *Core) majoritySent(now, floor Instant) (at Instant, ok bool) {
 	return sent[maj-1].at, ever >= maj
 }
 
-// lostQuorum reports whether the quorum time is too old (R18). A leader that checks it in time steps down before
-// others can elect another one.
+// lostQuorum reports whether a majority has been silent for so long that its voters are about to time out. A leader
+// that checks this in time steps down before they do (R18).
 func (c *Core) lostQuorum(now Instant) bool {
 	at, ever := c.majoritySent(now, c.electedAt)
 	limit := c.timing.QuorumTimeout()
 	if !ever {
+		// No majority has answered yet, so the time counts from the election. There is no lease in this state, so the
+		// limit needs no margin for clock drift.
 		limit = c.timing.MinElection
 	}
 	return now.SinceMax(at) > limit
 }
 
-// lease returns the lease of R21. The value has its own start, and each reader compares it with the clock.
+// lease returns the time in which no other node can become the leader (R21).
+//
+// A majority has received a heartbeat at the quorum time or later, and each of these voters refuses votes for at least
+// Timing.Lease after that. A successor needs the vote of one of them. So no successor exists until that time has
+// passed. The value has its own start, and each reader compares it with the clock.
 func (c *Core) lease() Lease {
-	if c.role != RoleLeader || c.takingOver || c.timing.Lease == 0 || c.leaseGivenUp {
+	// During the takeover this node may still lack committed data, so it must not act on a lease.
+	if !c.isActiveLeader() || c.timing.Lease == 0 {
+		return Lease{}
+	}
+	// After TimeoutNow the voters' stickiness protects nothing, see pushTransfer.
+	if c.leaseGivenUp {
 		return Lease{}
 	}
 	own := c.timing.LeaseDuration()
@@ -146,24 +188,32 @@ func (c *Core) lease() Lease {
 	if c.hs.Cfg.Majority() == 1 {
 		return l
 	}
-	// This node counts as newer than all acknowledgements. The time of the last heartbeat is enough for that.
+	// lease reads no clock. This node only has to count as the newest of the voters, and the time of its last heartbeat
+	// is enough for that.
 	at, ok := c.majoritySent(c.lastHB, c.electedAt)
 	if !ok {
+		// A vote does not make the voter sticky. Only a heartbeat does, and no majority has acknowledged one yet.
 		return Lease{}
 	}
 	l.Start = at
+	// A voter with shorter timings stops being sticky sooner. If the quorum time rests on such a voter, the lease is
+	// only as long as that voter protects it.
 	for id, a := range c.acks {
-		if a.lease < min(l.D, own) && c.hs.Cfg.IsVoter(id) && a.seq >= c.answeredRound() {
-			l.D = a.lease // the lease rests on a voter with shorter timings
+		shorter := a.lease < min(l.D, own)
+		if shorter && c.hs.Cfg.IsVoter(id) && a.seq >= c.answeredRound() {
+			l.D = a.lease
 		}
 	}
 	return l
 }
 
-// RequestRound starts a heartbeat round for a linearizable read (R20) and returns its number. An EventRound with this
-// or a greater number follows when a majority has answered. Reads that arrive together share a round.
+// RequestRound starts a heartbeat round for a linearizable read, and returns its number. An EventRound with this or a
+// greater number follows when a majority has answered. Reads that arrive together share a round.
+//
+// This is Raft's ReadIndex. If a majority answers a heartbeat that was sent after the read began, no later leader
+// existed at that moment. The argument needs no clock (R20).
 func (c *Core) RequestRound(now Instant) (uint64, error) {
-	if c.role != RoleLeader || c.takingOver {
+	if !c.isActiveLeader() {
 		return 0, ErrNotLeader
 	}
 	c.readRounds = append(c.readRounds, c.hbSeq+1)
@@ -185,11 +235,14 @@ func (c *Core) answeredRound() uint64 {
 	return seqs[c.hs.Cfg.Majority()-1]
 }
 
+// finishRounds reports the newest requested round that a majority has answered. An answer to a later heartbeat counts
+// for all earlier rounds too, so one event is enough.
 func (c *Core) finishRounds() {
 	if len(c.readRounds) == 0 {
 		return
 	}
-	reached, done := c.answeredRound(), uint64(0)
+	reached := c.answeredRound()
+	done := uint64(0)
 	for len(c.readRounds) > 0 && c.readRounds[0] <= reached {
 		done = c.readRounds[0]
 		c.readRounds = c.readRounds[1:]
@@ -199,10 +252,13 @@ func (c *Core) finishRounds() {
 	}
 }
 
-// Transfer starts a leadership transfer to a voter, or with to == "" to the best one (R22). A target that is named
-// must be fit to lead, or fitter than this leader. Status and events report the result.
+// Transfer starts a leadership transfer to a voter, or with to == "" to the best one. A target that is named must be
+// fit to lead, or fitter than this leader. Status and events report the result.
+//
+// The application stops proposing, so that the target can catch up. pushTransfer then tells the target to campaign
+// (R22).
 func (c *Core) Transfer(now Instant, to NodeID) error {
-	if c.role != RoleLeader || c.takingOver {
+	if !c.isActiveLeader() {
 		return ErrNotLeader
 	}
 	if c.transfer != nil {
@@ -218,11 +274,11 @@ func (c *Core) Transfer(now Instant, to NodeID) error {
 	if to == c.hs.ID || !c.hs.Cfg.IsVoter(to) {
 		return ErrNotVoter
 	}
-	a := c.acks[to]
-	if !a.received || now.SinceMax(a.sent) > c.timing.MinElection {
+	if !c.answers(now, to) {
 		return ErrUnreachable
 	}
-	if named && a.fitness != Fit && a.fitness >= c.fitness {
+	fitness := c.acks[to].fitness
+	if named && fitness != Fit && fitness >= c.fitness {
 		return ErrUnfit
 	}
 	c.transfer = &transfer{to: to, start: now}
@@ -233,22 +289,27 @@ func (c *Core) Transfer(now Instant, to NodeID) error {
 	return nil
 }
 
-// bestTarget prefers the fittest voter, then one that has caught up, then the one that answered last, then the
-// smallest id.
+// bestTarget returns the best voter for a transfer, or "" if no other voter answers. It prefers the fittest voter, then
+// one that has caught up, then the one that answered last, then the smallest id.
 func (c *Core) bestTarget(now Instant) NodeID {
 	best := NodeID("")
 	bestReady := false
 	bestFitness := Leaving
 	var bestSeq uint64
 	for _, id := range c.hs.Cfg.Voters() {
-		a := c.acks[id]
-		if id == c.hs.ID || !a.received || now.SinceMax(a.sent) > c.timing.MinElection {
+		if id == c.hs.ID || !c.answers(now, id) {
 			continue
 		}
+		a := c.acks[id]
 		ready := c.hook.TransferReady(id)
-		better := ready && !bestReady || ready == bestReady && a.seq > bestSeq
-		if a.fitness != bestFitness {
+		var better bool
+		switch {
+		case a.fitness != bestFitness:
 			better = a.fitness < bestFitness
+		case ready != bestReady:
+			better = ready
+		default:
+			better = a.seq > bestSeq
 		}
 		if best == "" || better {
 			best = id
@@ -260,16 +321,23 @@ func (c *Core) bestTarget(now Instant) NodeID {
 	return best
 }
 
-// pushTransfer sends TimeoutNow once the target has caught up. Before that the leader gives up its lease for the rest
-// of the term.
+// pushTransfer sends TimeoutNow once the target has caught up, and then repeats it, since it may be lost.
 func (c *Core) pushTransfer(now Instant) {
 	t := c.transfer
 	if !t.sent {
-		if !c.hook.TransferReady(t.to) || c.acks[t.to].cfgKey.Ver != c.hs.Cfg.Version.Ver {
-			return // with an older configuration nobody would vote for it
+		if !c.hook.TransferReady(t.to) {
+			return
 		}
+		// The voters would refuse a target with an older configuration (R5).
+		if c.acks[t.to].cfgKey.Ver != c.hs.Cfg.Version.Ver {
+			return
+		}
+		// The voters will vote for the target although they are sticky, so the lease must end before TimeoutNow leaves.
+		// It ends for the rest of the term, because the message may be delayed for any time and still elect the target
+		// (R22).
 		c.leaseGivenUp = true
-		t.sent, t.start = true, now
+		t.sent = true
+		t.start = now
 	} else if now.SinceMax(t.resend) < c.timing.Heartbeat/2 {
 		return
 	}

@@ -47,7 +47,8 @@ func (c *Core) reportedFitness() Fitness {
 	return c.fitness
 }
 
-// tooFewToLeave reports whether the number of voters forbids a Leave of one of them.
+// tooFewToLeave reports whether the number of voters forbids a Leave of one of them. The last voter can never leave.
+// With a single voter all data rests on one disk, so the step from two to one needs toOne (R16).
 func (c *Core) tooFewToLeave(toOne bool) bool {
 	voters := len(c.hs.Cfg.Voters())
 	return voters < 2 || voters == 2 && !toOne
@@ -60,24 +61,28 @@ func (c *Core) promotionIsDue(now Instant) bool {
 	})
 }
 
-// stepLeave demotes a member at its own request. A request from before the newest change of the members is outdated:
-// the node may have been promoted since. The answer is sent once the demotion is settled, so that no change of the
-// leader can undo it. The node repeats a request that gets no answer.
+// stepLeave demotes a member at its own request (R16). Where it returns without an answer, the member repeats the
+// request.
 func (c *Core) stepLeave(now Instant, m Message) error {
-	if c.role != RoleLeader || c.takingOver {
+	if !c.isActiveLeader() {
 		return dropped("leave of %s, this node does not lead", m.From)
 	}
 	if !c.hs.Cfg.IsVoter(m.From) {
+		// The demotion is installed. It is confirmed only when it is settled, so that no change of the leader can undo
+		// it after the member has stopped. The member must also have reported Leaving, or it would be promoted again.
 		if c.acks[m.From].fitness == Leaving && c.Settled(now) == nil {
 			c.sendDurable(m.From, Message{Type: MsgLeaveResp, OK: true}, false)
 		}
 		return nil
 	}
+	// The request is from before the newest change of the members. It may be a delayed one, and the node may have been
+	// promoted again since.
 	if m.CfgVersion.Compare(c.mem.since) < 0 {
 		return dropped("leave of %s with other members", m.From)
 	}
 	if c.tooFewToLeave(m.OK) {
-		// In a rolling restart the previous node is about to get its vote back. A new leader cannot judge that yet.
+		// In a rolling restart the previous node is about to get its vote back, and then this one may leave. So the
+		// request is refused only if no promotion is due. A new leader cannot judge that yet.
 		if !c.promotionIsDue(now) && now.SinceMin(c.electedAt) >= c.timing.MinElection {
 			c.sendDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveSingleVoter}, false)
 		}
@@ -87,12 +92,14 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 	if errors.Is(err, ErrUnsafe) {
 		c.sendDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveUnsafe}, false)
 	} else if w, ok := c.mem.removals[m.From]; ok {
+		// The removal waits for the answers of the remaining voters. finishLeaves completes it when they arrive.
 		w.requestedByMember = true
 		c.mem.removals[m.From] = w
 	}
 	return nil
 }
 
+// stepLeaveResp reports the leader's answer to a Leave. After a refusal this node is an ordinary member again.
 func (c *Core) stepLeaveResp(m Message) error {
 	if m.From != c.leader {
 		return dropped("answer to a leave from %s, the leader is %q", m.From, c.leader)

@@ -21,7 +21,7 @@ var (
 	// ErrNotCaughtUp is returned by Reconfigure when the learner to promote has not caught up (R17).
 	ErrNotCaughtUp = errors.New("the learner has not caught up")
 	// ErrStillVoter is returned by Reconfigure when a new incarnation is to be added while the old one is a voter.
-	// Demote the old one first (R26).
+	// Demote the old one first (R26.10).
 	ErrStillVoter = errors.New("the old incarnation is a voter: demote it first")
 	// ErrTooManyMembers is returned by Reconfigure when the configuration has MaxMembers members already.
 	ErrTooManyMembers = errors.New("too many members")
@@ -36,7 +36,7 @@ const MaxMembers = 64
 const maxJoining = 64
 
 // Membership switches on automatic changes: nodes join, learners that have caught up are promoted, and voters that no
-// member can reach are demoted (R16, R17, R26). Without it only Reconfigure changes a configuration.
+// member can reach are demoted (R16, R17, R26.9). Without it only Reconfigure changes a configuration.
 type Membership struct {
 	// DemoteAfter is how long a voter must have been silent before it is demoted. 0: never. Outdated voters do not
 	// wait, see Hook.Outdated.
@@ -50,7 +50,7 @@ type ChangeKind uint8
 
 // The changes. Each adds or removes at most one voter.
 const (
-	// Member becomes a learner; it replaces a learner with its id and another incarnation
+	// ChangeAdd makes Member a learner. It replaces a learner with the same id and another incarnation.
 	ChangeAdd     ChangeKind = iota + 1
 	ChangePromote            // a learner becomes a voter
 	ChangeDemote             // a voter becomes a learner
@@ -89,6 +89,7 @@ type Change struct {
 	Info   string // for ChangeInvite: Admission.Info; "" keeps the present one
 }
 
+// heardFrom records when a message of an incarnation last counted.
 type heardFrom struct {
 	inc Inc
 	at  Instant
@@ -96,8 +97,8 @@ type heardFrom struct {
 
 // members is the volatile state of the membership.
 type members struct {
-	heard      map[NodeID]heardFrom // when a message of each member last counted
-	pingSent   Instant
+	heard      map[NodeID]heardFrom     // when a message of each member last counted
+	pingSent   Instant                  // when silent members were probed last
 	configured map[NodeID]bool          // the ids that the peer list admits
 	announced  map[NodeID]announcedAddr // addresses from Joins that are not in the configuration
 	leaving    bool                     // this run has asked to leave, and was neither refused nor promoted since
@@ -110,7 +111,8 @@ type members struct {
 	joinRequests map[NodeID]joinRequest
 	caughtUp     map[NodeID]Instant        // since when a learner has been caught up
 	removals     map[NodeID]pendingRemoval // requested removals of a vote, which wait for answers
-	// the version since which the members are the same; later ones changed the register
+	// since is the oldest version of this term that has the present members. Later versions have changed only the
+	// register, so a node with any of them knows who the members are.
 	since ConfigVersion
 }
 
@@ -120,13 +122,15 @@ func (m *members) init(c *Core) {
 		m.configured[p.ID] = len(c.opt.PeerInfo) == 0
 	}
 	m.heard = map[NodeID]heardFrom{}
-	m.joinSent, m.pingSent = c.opt.Now, c.opt.Now
+	m.joinSent = c.opt.Now
+	m.pingSent = c.opt.Now
 	c.noteMembers(c.opt.Now, Configuration{})
 }
 
 func (m *members) clone() members {
 	d := *m
-	d.heard, d.configured = maps.Clone(m.heard), maps.Clone(m.configured)
+	d.heard = maps.Clone(m.heard)
+	d.configured = maps.Clone(m.configured)
 	d.announced = maps.Clone(m.announced)
 	d.learnedAddrs = maps.Clone(m.learnedAddrs)
 	d.tokens = maps.Clone(m.tokens)
@@ -136,14 +140,14 @@ func (m *members) clone() members {
 	return d
 }
 
-// noteMembers updates the volatile state after a change of the configuration. A new member counts as heard now, since
-// this node did not listen for it before. An announced address is dropped when the configuration has new data of that
-// node.
+// noteMembers updates the volatile state after the configuration has changed from old.
 func (c *Core) noteMembers(now Instant, old Configuration) {
 	c.noteReplaced(old)
+	// A promotion ends this run's leave.
 	if c.selfVoter() && !old.IsVoter(c.hs.ID) {
 		c.mem.leaving = false
 	}
+	// An address from a Join is outdated once the configuration has new data about that node.
 	for _, m := range c.hs.Cfg.Members {
 		if o, _ := old.Member(m.ID); o.Inc != m.Inc || o.Addr != m.Addr {
 			delete(c.mem.announced, m.ID)
@@ -162,6 +166,7 @@ func (c *Core) noteMembers(now Instant, old Configuration) {
 			delete(c.mem.heard, id)
 		}
 	}
+	// A new member counts as heard now. This node did not listen for it before, and must not report it as silent.
 	for _, m := range c.hs.Cfg.Members {
 		if _, ok := c.mem.heard[m.ID]; !ok && m.ID != c.hs.ID {
 			c.mem.heard[m.ID] = heardFrom{m.Inc, now}
@@ -169,8 +174,9 @@ func (c *Core) noteMembers(now Instant, old Configuration) {
 	}
 }
 
-// reachable returns the members that this node has heard within DemoteAfter. It returns false if this node does not
-// keep track of them. A node of a version without this list answers false as well, which prevents demotions.
+// reachable returns the members from which this node has received a message within DemoteAfter. The leader demotes no
+// voter that is in such a list (R16). It returns false if this node does not keep track of the members. The leader then
+// assumes that this node reaches all of them. A node of a version without the list answers false as well.
 func (c *Core) reachable(now Instant) ([]NodeID, bool) {
 	if k := c.opt.Membership; k == nil || k.DemoteAfter <= 0 {
 		return nil, false
@@ -184,13 +190,17 @@ func (c *Core) reachable(now Instant) ([]NodeID, bool) {
 	return out, true
 }
 
+// silentHere reports whether this node has received no message of a member for DemoteAfter.
 func (c *Core) silentHere(now Instant, id NodeID) bool {
 	k := c.opt.Membership
 	return k != nil && k.DemoteAfter > 0 && now.SinceMin(c.mem.heard[id].at) >= k.DemoteAfter
 }
 
-// Reconfigure installs the next configuration (R14). It returns when the write is queued, and an EventReconfigured
-// follows. Other nodes receive the configuration once it is durable here. The leader itself must stay a voter.
+// Reconfigure installs the next configuration. It returns when the write is queued, and an EventReconfigured follows.
+// Other nodes receive the configuration once it is durable here. The leader itself must stay a voter.
+//
+// A change adds or removes at most one voter, so every majority of the old voters shares a node with every majority of
+// the new ones. That holds only for neighbouring configurations, so the present one must be settled first (R14).
 func (c *Core) Reconfigure(now Instant, ch Change) error {
 	return c.membersFirst(now, c.reconfigure(now, ch))
 }
@@ -209,6 +219,8 @@ func (c *Core) reconfigure(now Instant, ch Change) error {
 	}
 	next := NewConfig(ConfigVersion{c.hs.Term, c.hs.Cfg.Version.Ver + 1}, ms, admissions...)
 	next.Register = c.hs.Cfg.Register
+	// The new configuration takes effect at once. If no majority of its voters answers, the cluster stops, and cannot
+	// even undo the change.
 	if !c.majorityAnswers(now, next) {
 		return ErrUnsafe
 	}
@@ -221,11 +233,13 @@ func (c *Core) reconfigure(now Instant, ch Change) error {
 // neither can be lost, and Reconfigure is possible. Otherwise the error has the reason.
 func (c *Core) Settled(now Instant) error { return c.membersFirst(now, c.settled()) }
 
-// settled checks the conditions of R14 that do not depend on the change.
+// settled returns nil if the present configuration may be replaced. It checks the conditions that do not depend on the
+// change (R14).
 func (c *Core) settled() error {
-	if c.role != RoleLeader || c.takingOver {
+	if !c.isActiveLeader() {
 		return ErrNotLeader
 	}
+	// The target of a transfer needs the newest configuration to win.
 	if c.transfer != nil {
 		return fmt.Errorf("%w: a leadership transfer is in progress", ErrReconfiguring)
 	}
@@ -234,61 +248,58 @@ func (c *Core) settled() error {
 	if c.durableCfg.Version != c.hs.Cfg.Version {
 		return fmt.Errorf("%w: it is not durable on the leader", ErrReconfiguring)
 	}
+	// A majority must have the present configuration, and must have reported that in this term. Then no candidate with
+	// an older configuration can win any more, because these voters refuse it (R5). Without this wait, two changes in a
+	// row could produce two majorities that share no voter.
 	have := 0
 	for _, id := range c.hs.Cfg.Voters() {
-		if a := c.acks[id]; id == c.hs.ID || a.received && a.cfgKey == c.hs.Cfg.Version {
+		a := c.acks[id]
+		acknowledged := a.received && a.cfgKey == c.hs.Cfg.Version
+		if id == c.hs.ID || acknowledged {
 			have++
 		}
 	}
 	if have < c.hs.Cfg.Majority() {
 		return fmt.Errorf("%w: %d of %d voters have it", ErrReconfiguring, have, len(c.hs.Cfg.Voters()))
 	}
+	// Data that was committed under an earlier configuration may be on only a minority of the present voters. After one
+	// more change, a majority without any of those nodes could elect a leader, and the data would be lost.
 	if !c.hook.MayReconfigure() {
 		return fmt.Errorf("%w: a majority has not acknowledged all that is committed", ErrReconfiguring)
 	}
 	return nil
 }
 
-// nextMembers returns the members after a change.
+// nextMembers returns the members after a change, or the reason why the change is refused.
 func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 	ms := slices.Clone(c.hs.Cfg.Members)
 	i := slices.IndexFunc(ms, func(m Member) bool { return m.ID == ch.Member.ID })
+	// The leader counts itself in each majority, so it must stay a voter. Only its address may change (R14).
 	if ch.Member.ID == c.hs.ID && ch.Kind != ChangeMove {
-		if ch.Kind == ChangePromote || ch.Kind == ChangeInvite && ch.Info == "" {
+		plainInvitation := ch.Kind == ChangeInvite && ch.Info == ""
+		if ch.Kind == ChangePromote || plainInvitation {
 			return nil, ErrNoChange // this node is a voter already
 		}
 		return nil, ErrSelf
 	}
 	if ch.Kind == ChangeAdd {
-		m := Member{ID: ch.Member.ID, Inc: ch.Member.Inc, Addr: ch.Member.Addr}
-		if m.ID == "" || m.Inc == (Inc{}) || m.Addr == "" {
-			return nil, fmt.Errorf("%w: a new member needs id, incarnation and address", ErrNotMember)
-		}
-		if i < 0 {
-			if len(ms) >= MaxMembers {
-				return nil, fmt.Errorf("%w: there are %d", ErrTooManyMembers, len(ms))
-			}
-			return append(ms, m), nil
-		}
-		if ms[i].Inc == m.Inc {
-			return nil, ErrNoChange
-		}
-		if ms[i].Voter {
-			return nil, ErrStillVoter
-		}
-		ms[i] = m
-		return ms, nil
+		return addLearner(ms, i, ch.Member)
 	}
 	if ch.Kind == ChangeInvite {
-		return ms, nil
+		return ms, nil // only the admissions change
 	}
-	if admission, _ := c.hs.Cfg.Admission(ch.Member.ID); ch.Kind == ChangeRemove && i < 0 && admission.State != 0 {
+	// The removal of a node that is no member changes only its admission. It withdraws an invitation that was not used,
+	// or erases the Info of a removed node.
+	admission, _ := c.hs.Cfg.Admission(ch.Member.ID)
+	if ch.Kind == ChangeRemove && i < 0 && admission.State != 0 {
 		if admission.State == AdmissionRemoved && admission.Info == "" {
 			return nil, ErrNoChange
 		}
-		return ms, nil // withdraws an invitation that was not used, or erases the Info of a removed node
+		return ms, nil
 	}
-	if i < 0 || ch.Member.Inc != (Inc{}) && ms[i].Inc != ch.Member.Inc {
+
+	// All other changes need an existing member. A change that names an incarnation must not affect its successor.
+	if i < 0 || (ch.Member.Inc != (Inc{}) && ms[i].Inc != ch.Member.Inc) {
 		return nil, fmt.Errorf("%w: %s", ErrNotMember, ch.Member.ID)
 	}
 	switch ch.Kind {
@@ -296,10 +307,12 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 		if ms[i].Voter {
 			return nil, ErrNoChange
 		}
-		switch since, ok := c.mem.caughtUp[ms[i].ID]; {
-		case !c.isCaughtUp(now, ms[i].ID):
+		// A voter that is behind may enlarge the majority, but cannot acknowledge anything new yet (R17).
+		if !c.isCaughtUp(now, ms[i].ID) {
 			return nil, ErrNotCaughtUp
-		case !ok || now.SinceMin(since) < c.promoteAfter():
+		}
+		since, ok := c.mem.caughtUp[ms[i].ID]
+		if !ok || now.SinceMin(since) < c.promoteAfter() {
 			return nil, fmt.Errorf("%w: %s caught up only a moment ago", ErrReconfiguring, ms[i].ID)
 		}
 		ms[i].Voter = true
@@ -309,7 +322,7 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 		}
 		ms[i].Voter = false
 	case ChangeLeave:
-		if admission, _ := c.hs.Cfg.Admission(ms[i].ID); !ms[i].Voter && admission.State == AdmissionNoVote {
+		if !ms[i].Voter && admission.State == AdmissionNoVote {
 			return nil, ErrNoChange
 		}
 		ms[i].Voter = false
@@ -326,6 +339,29 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 	return ms, nil
 }
 
+// addLearner adds m to ms as a learner. i is the index of the member with the same id, or negative if there is none.
+func addLearner(ms []Member, i int, m Member) ([]Member, error) {
+	m.Voter = false
+	if m.ID == "" || m.Inc == (Inc{}) || m.Addr == "" {
+		return nil, fmt.Errorf("%w: a new member needs id, incarnation and address", ErrNotMember)
+	}
+	if i < 0 {
+		if len(ms) >= MaxMembers {
+			return nil, fmt.Errorf("%w: there are %d", ErrTooManyMembers, len(ms))
+		}
+		return append(ms, m), nil
+	}
+	if ms[i].Inc == m.Inc {
+		return nil, ErrNoChange
+	}
+	// A new incarnation replaces only a learner. The old one must lose its vote in a change of its own (R26.10).
+	if ms[i].Voter {
+		return nil, ErrStillVoter
+	}
+	ms[i] = m
+	return ms, nil
+}
+
 // majorityAnswers reports whether a majority of the voters of a configuration answers heartbeats at present.
 func (c *Core) majorityAnswers(now Instant, cfg Configuration) bool {
 	n := 0
@@ -337,6 +373,7 @@ func (c *Core) majorityAnswers(now Instant, cfg Configuration) bool {
 	return n >= cfg.Majority()
 }
 
+// answers reports whether a member has acknowledged a heartbeat that was sent within the last election timeout.
 func (c *Core) answers(now Instant, id NodeID) bool {
 	a := c.acks[id]
 	return a.received && now.SinceMax(a.sent) <= c.timing.MinElection
@@ -351,24 +388,32 @@ func (c *Core) silentSince(now Instant, id NodeID) time.Duration {
 	return now.SinceMin(c.electedAt)
 }
 
+// install makes next the leader's configuration, and queues its write. There is no separate commit: as in Raft, a node
+// uses the newest configuration that it has.
 func (c *Core) install(now Instant, next Configuration, ch Change) {
 	old := c.hs.Cfg
 	invariant(next.Version.Compare(old.Version) > 0, "I11: configuration would fall from %+v to %+v", old.Version,
 		next.Version)
 	invariant(voterDifference(old, next) <= 1, "R14: %v of %s changes more than one voter", ch.Kind, ch.Member.ID)
 	invariant(next.IsVoter(c.hs.ID), "R14: the leader would lose its vote")
-	c.hs.Cfg, c.mem.since = next, next.Version
+	c.hs.Cfg = next
+	c.mem.since = next.Version
 	c.dirty = true
 	c.nextWrite.installed = true
 	id := ch.Member.ID
 	if ch.Kind == ChangeAdd || ch.Kind == ChangeRemove {
-		delete(c.acks, id) // they belong to the incarnation that was replaced or removed
+		// The acknowledgements belong to the incarnation that was replaced or removed. An empty directory must not
+		// inherit them.
+		delete(c.acks, id)
 	}
-	if ch.Kind != ChangeDemote { // a demotion may make room for a joining node
+	// A request to join is done now, except after a demotion. That is only the first step in the replacement of an old
+	// incarnation, see admitNext.
+	if ch.Kind != ChangeDemote {
 		delete(c.mem.joinRequests, id)
 	}
 	delete(c.mem.caughtUp, id)
-	c.mem.removals = nil // they belong to the previous configuration
+	// The pending removals of votes were judged by the voters of the previous configuration.
+	c.mem.removals = nil
 	c.noteMembers(now, old)
 	c.event(Event{Kind: EventReconfigured, Peer: id, Cfg: next.Version, Detail: ch.Kind.String()})
 	c.event(Event{Kind: EventConfig, Cfg: next.Version})
@@ -380,7 +425,9 @@ func voterDifference(a, b Configuration) int {
 	n := 0
 	count := func(x, y Configuration) {
 		for _, m := range x.Members {
-			if o, ok := y.Member(m.ID); m.Voter && (!ok || !o.Voter || o.Inc != m.Inc) {
+			o, ok := y.Member(m.ID)
+			votesInBoth := ok && o.Voter && o.Inc == m.Inc
+			if m.Voter && !votesInBoth {
 				n++
 			}
 		}
@@ -390,6 +437,8 @@ func voterDifference(a, b Configuration) int {
 	return n
 }
 
+// setBounded sets an entry and returns the map. Nodes that are no members can cause entries, so the size must be
+// limited. A full map starts again empty. That only delays things, because requests are repeated.
 func setBounded[V any](m map[NodeID]V, id NodeID, v V) map[NodeID]V {
 	if m == nil || len(m) >= maxJoining {
 		m = map[NodeID]V{}

@@ -5,11 +5,15 @@ import (
 	"slices"
 )
 
+// A node must not send anything that a crash could make untrue: a vote that it then forgets could be given a second
+// time. So each message that reports hard state waits here until that state is durable (R1).
+
+// heldMessage is a message that waits for a write.
 type heldMessage struct {
 	seq  uint64 // the hard-state write that must be durable first
 	term Term
 	msg  Message
-	// report: the hook provides the attachment when the message is released.
+	// report is set for a granted vote. The hook provides its attachment when the message is released.
 	report bool
 }
 
@@ -40,12 +44,15 @@ func (c *Core) Header(to NodeID) Header { return c.header(to) }
 // addressed completes a message for its receiver.
 func (c *Core) addressed(to NodeID, m Message) Message {
 	m.Header = c.header(to)
-	if m.Cfg != nil && c.stillAsks(to) { // see checkConfigSender
+	// The receiver has not confirmed this run yet. It needs the first statement to detect a stale copy before it adopts
+	// the configuration, see checkConfigSender (R3.9).
+	if m.Cfg != nil && c.stillAsks(to) {
 		m.Statement = c.question().Statement
 	}
 	return m
 }
 
+// send sends a message at once. The caller must be sure that the message asserts nothing that is not durable.
 func (c *Core) send(to NodeID, m Message) {
 	if c.hs.Stale {
 		return
@@ -53,7 +60,8 @@ func (c *Core) send(to NodeID, m Message) {
 	c.out = append(c.out, c.addressed(to, m))
 }
 
-// pendingWrite returns the number of the write that has all changes so far, except for statements of other members.
+// pendingWrite returns the number of the write that has all changes so far. Statements of other members do not count,
+// because no message depends on them.
 func (c *Core) pendingWrite() uint64 {
 	if c.dirty {
 		return c.hseq + 1
@@ -61,7 +69,8 @@ func (c *Core) pendingWrite() uint64 {
 	return c.dirtySeq
 }
 
-// voteWrite returns the number of the write that has the current term and vote. Later changes do not count.
+// voteWrite returns the number of the write that first had the current term and vote. A message that asserts only these
+// two need not wait for later writes.
 func (c *Core) voteWrite() uint64 {
 	if c.voteDirty {
 		return c.hseq + 1
@@ -72,10 +81,12 @@ func (c *Core) voteWrite() uint64 {
 // setVote changes the vote of the current term.
 func (c *Core) setVote(v Vote) {
 	c.hs.Vote = v
-	c.dirty, c.voteDirty = true, true
+	c.dirty = true
+	c.voteDirty = true
 }
 
-// sendDurable sends a message once the present state is durable, and only if the term is still the same then (R1).
+// sendDurable sends a message once the present hard state is durable, so that no crash can undo what the message
+// asserts (R1).
 func (c *Core) sendDurable(to NodeID, m Message, report bool) {
 	c.sendAfter(c.pendingWrite(), to, m, report)
 }
@@ -92,7 +103,8 @@ func (c *Core) sendAfter(seq uint64, to NodeID, m Message, report bool) {
 		return
 	}
 	for i, o := range c.held {
-		if o.seq == h.seq && o.term == h.term && o.msg.To == to && o.msg.Type == m.Type {
+		sameWrite := o.seq == h.seq && o.term == h.term
+		if sameWrite && o.msg.To == to && o.msg.Type == m.Type {
 			c.held[i] = h
 			return
 		}
@@ -100,10 +112,15 @@ func (c *Core) sendAfter(seq uint64, to NodeID, m Message, report bool) {
 	c.held = append(c.held, h)
 }
 
+// release sends a message whose write is durable.
 func (c *Core) release(h heldMessage) {
+	// The term has changed while the message waited, so the message describes a state that this node has left (R1).
 	if h.term != c.hs.Term {
 		return
 	}
+	// The report is read now, not when the vote request arrived. The application's writes share one queue with the hard
+	// state. So everything that this node could still acknowledge to an older leader is durable by now, and is in the
+	// report. An earlier report could lack a block that the old leader then commits (R1).
 	if h.report {
 		h.msg.Attachment = c.hook.Report()
 	}
@@ -124,30 +141,46 @@ func (c *Core) Durable(now Instant, seq uint64) {
 	}
 	old := c.durableCfg.Version
 	for _, p := range done {
-		c.durableCfg, c.durableTerm = p.cfg, p.term
+		c.durableCfg = p.cfg
+		c.durableTerm = p.term
 	}
+	// The answer to the newest heartbeat may have waited for this write. It is also repeated when a newer configuration
+	// has become durable, because the leader waits for that before its next change (R14, R15).
 	if !c.heartbeat.acked || c.durableCfg.Version != old {
 		c.acknowledge(now)
 	}
 	for _, p := range done {
-		if p.takeover == c.hs.Term && c.role == RoleLeader && c.takingOver {
-			c.progressAt = now
-			c.hook.TakeoverDurable(now, c.hs.Term)
-		}
-		if p.ownVote == c.hs.Term {
-			c.ownVoteDurable(now)
-		}
-		if p.installed && c.role == RoleLeader && !c.takingOver && p.cfg.Version == c.hs.Cfg.Version {
-			c.observe(now)
-			c.broadcastHB(now)
-		}
-		if p.stale != "" {
-			c.event(Event{Kind: EventStale, Detail: p.stale})
-		}
-		if p.boot != (ClusterID{}) {
-			c.boot.ownPromiseDurable(c, now, p.boot)
-		}
+		c.finishWrite(now, p)
 	}
+	c.releaseUpTo(seq)
+	c.runCommands(now)
+}
+
+// finishWrite carries out the actions that have waited for a write. The term or the role may have changed during the
+// write, so each action checks that it still applies.
+func (c *Core) finishWrite(now Instant, p hardStateWrite) {
+	if p.takeover == c.hs.Term && c.role == RoleLeader && c.takingOver {
+		c.progressAt = now
+		c.hook.TakeoverDurable(now, c.hs.Term)
+	}
+	if p.ownVote == c.hs.Term {
+		c.ownVoteDurable(now)
+	}
+	// Heartbeats carry only a configuration that is durable on the leader. The new one can leave now (R14).
+	if p.installed && c.isActiveLeader() && p.cfg.Version == c.hs.Cfg.Version {
+		c.observe(now)
+		c.broadcastHB(now)
+	}
+	if p.stale != "" {
+		c.event(Event{Kind: EventStale, Detail: p.stale})
+	}
+	if p.boot != (ClusterID{}) {
+		c.boot.ownPromiseDurable(c, now, p.boot)
+	}
+}
+
+// releaseUpTo releases the messages that wait for write seq or an earlier one.
+func (c *Core) releaseUpTo(seq uint64) {
 	keep := c.held[:0]
 	ready := []heldMessage{}
 	for _, h := range c.held {
@@ -161,7 +194,6 @@ func (c *Core) Durable(now Instant, seq uint64) {
 	for _, h := range ready {
 		c.release(h)
 	}
-	c.runCommands(now)
 }
 
 // Ready is the work for the driver. The driver owns everything in it.
@@ -191,15 +223,19 @@ func (c *Core) Ready() Ready {
 		if c.dirty {
 			c.dirtySeq = c.hseq
 		}
-		c.dirty, c.writeStatements = false, false
+		c.dirty = false
+		c.writeStatements = false
 		if c.voteDirty {
-			c.voteDirty, c.voteSeq = false, c.hseq
+			c.voteDirty = false
+			c.voteSeq = c.hseq
 		}
 		if c.statementsChanged {
-			c.hs.Statements, c.statementsChanged = c.statements(), false
+			c.hs.Statements = c.statements()
+			c.statementsChanged = false
 		}
 		hs := c.hs
-		r.HardState, r.Seq = &hs, c.hseq
+		r.HardState = &hs
+		r.Seq = c.hseq
 		p := c.nextWrite
 		p.seq = c.hseq
 		p.cfg = c.hs.Cfg
@@ -210,9 +246,11 @@ func (c *Core) Ready() Ready {
 	return r
 }
 
-// Clone returns an independent copy with another hook, which is a clone of the application's. Nil: a copy of a
-// BasicHook, or a new one. Both copies draw from Options.Rand, so for exploration Rand must be a pure function. Both
-// have the events and messages that Ready has not returned yet.
+// Clone returns an independent copy of the core that calls h, a clone of the application's hook. If h is nil, the copy
+// gets a clone of the present BasicHook, or else a new one.
+//
+// Both cores draw from Options.Rand, so for exploration Rand must be a pure function. Both have the events and messages
+// that Ready has not returned yet.
 func (c *Core) Clone(h Hook) *Core {
 	d := *c
 	if h == nil {
@@ -232,14 +270,16 @@ func (c *Core) Clone(h Hook) *Core {
 	d.votes = maps.Clone(c.votes)
 	d.acks = maps.Clone(c.acks)
 	d.exitedRuns = maps.Clone(c.exitedRuns)
-	d.sent, d.readRounds = slices.Clone(c.sent), slices.Clone(c.readRounds)
+	d.sent = slices.Clone(c.sent)
+	d.readRounds = slices.Clone(c.readRounds)
 	if c.transfer != nil {
 		t := *c.transfer
 		d.transfer = &t
 	}
 	d.boot = c.boot.clone()
 	d.mem = c.mem.clone()
-	d.register.answers, d.register.requests = slices.Clone(c.register.answers), slices.Clone(c.register.requests)
+	d.register.answers = slices.Clone(c.register.answers)
+	d.register.requests = slices.Clone(c.register.requests)
 	d.startupCheck = c.startupCheck.clone()
 	return &d
 }

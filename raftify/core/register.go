@@ -7,6 +7,10 @@ import (
 	"slices"
 )
 
+// The register is one small value of the application that is replicated without a log. It is part of the configuration,
+// so the rules for configurations protect it: a settled value is on a majority, and voters refuse a candidate with an
+// older one. Each later leader therefore begins with the newest decided value (R27).
+
 // MaxRegisterBytes is the largest length of the register, and of a request. A few hundred bytes are better than a few
 // thousand: each change is sent to all members, and a message that does not fit a datagram needs a connection.
 const MaxRegisterBytes = 4 << 10
@@ -34,17 +38,18 @@ const (
 // that has been applied must return the value unchanged.
 type ChangeRegister func(value, request []byte) ([]byte, error)
 
-// Apply is the function with the limit on the length. An empty request only reads.
+// Apply calls the function, and checks its result. An empty request only reads.
 //
-// A request for which the function has a bug is refused. Otherwise it could stop one leader after the other, or a
-// leader would apply it for ever.
+// A request for which the function has a bug is refused. A panic would otherwise stop one leader after the other. And a
+// leader would apply a request for ever if each application changed the value again.
 func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 	if len(request) == 0 {
 		return value, nil
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			next, err = nil, fmt.Errorf("%w: panic: %v", ErrRegisterFunction, p)
+			next = nil
+			err = fmt.Errorf("%w: panic: %v", ErrRegisterFunction, p)
 		}
 	}()
 	next, err = c(slices.Clip(value), request) // clipped, so the function may append to it
@@ -60,21 +65,22 @@ func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 	return next, nil
 }
 
-// RegisterAnswer answers a request for the register. Value was on the disks of a majority, and no other value was
-// decided, at some moment after the request was made. The request is either applied or refused in it: ChangeRegister
-// tells which.
+// RegisterAnswer answers a request for the register. At some moment after the request was made, Value was on the disks
+// of a majority, and was the newest decided value. To learn the result, apply ChangeRegister to Value and the request:
+// it returns Value if the request was applied, and an error if it was refused.
 type RegisterAnswer struct {
 	Seq   uint64
 	Value []byte // must not be modified
 }
 
+// registerRequest is a request that waits on the leader.
 type registerRequest struct {
 	from  NodeID
 	seq   uint64
 	round uint64 // the first heartbeat after the request
 	body  []byte
-	// changes is the result of changesRegister for the configuration judged. Many requests may wait while many messages
-	// arrive.
+	// changes caches the result of changesRegister for the configuration with the version judged. advanceRegister runs
+	// after each message, and would otherwise call the application's function for all waiting requests each time.
 	judged  ConfigVersion
 	changes bool
 }
@@ -132,7 +138,11 @@ func (c *Core) addRegisterRequest(from NodeID, seq uint64, body []byte) {
 	}
 }
 
-// advanceRegister answers and applies requests while the configuration is settled (R27).
+// advanceRegister answers and applies the waiting requests. It does so only while the configuration is settled, because
+// a later leader may not know a value that is not (R27).
+//
+// A request is answered when it would no longer change the value. So a request that changes the value passes here
+// twice: first it is applied, and when the new value is settled it is answered like a read.
 func (c *Core) advanceRegister(now Instant) {
 	if len(c.register.requests) == 0 || c.settled() != nil {
 		return
@@ -141,7 +151,8 @@ func (c *Core) advanceRegister(now Instant) {
 	var changes, reads []registerRequest
 	for _, r := range c.register.requests {
 		if r.judged != c.hs.Cfg.Version {
-			r.judged, r.changes = c.hs.Cfg.Version, c.changesRegister(value, r)
+			r.judged = c.hs.Cfg.Version
+			r.changes = c.changesRegister(value, r)
 		}
 		if r.changes {
 			changes = append(changes, r)
@@ -151,8 +162,8 @@ func (c *Core) advanceRegister(now Instant) {
 	}
 	c.register.requests = changes
 	for _, r := range reads {
-		// A later leader may have decided another value. If a majority answers a heartbeat that was sent after the
-		// request, there was none when the request was made.
+		// This leader may have been replaced, and its successor may have decided another value. If a majority answers a
+		// heartbeat that was sent after the request, there was no successor when the request was made.
 		if c.hbSeq < r.round {
 			c.broadcastHB(now)
 		}
@@ -165,8 +176,11 @@ func (c *Core) advanceRegister(now Instant) {
 	if len(changes) == 0 || !c.register.pause.expired(now) {
 		return
 	}
+	// Each change of the register makes the configuration unsettled. A change of the members that is due goes first, or
+	// a busy register would delay it for ever.
 	if c.opt.Membership != nil {
-		if c.changeAutomatically(now); c.settled() != nil {
+		c.changeAutomatically(now)
+		if c.settled() != nil {
 			return
 		}
 	}
@@ -179,7 +193,9 @@ func (c *Core) changesRegister(value []byte, r registerRequest) bool {
 	return err == nil && !bytes.Equal(next, value)
 }
 
-// nextRegister applies as many requests as the value can show at once: each of them is still applied after the others.
+// nextRegister applies several requests to a value, so that they share one write. It leaves a request for a later
+// configuration if that request would hide the effect of an earlier one. The earlier request could not be answered
+// otherwise, and would be applied again.
 func (c *Core) nextRegister(value []byte, changes []registerRequest) []byte {
 	changes = changes[:min(len(changes), maxRegisterBatch)]
 	for i, r := range changes {
@@ -207,7 +223,8 @@ func (c *Core) answerRegister(r registerRequest, value []byte) {
 	}
 }
 
-// installRegister installs the next configuration, with the same members. R14 holds because the present one is settled.
+// installRegister installs the next configuration, with the same members and a new value. The caller has checked that
+// the present one is settled, which is all that such a change needs (R14).
 func (c *Core) installRegister(now Instant, value []byte) {
 	next := c.hs.Cfg
 	next.Version.Ver++
@@ -220,8 +237,9 @@ func (c *Core) installRegister(now Instant, value []byte) {
 	c.runHookCommands(now)
 }
 
-// membersFirst delays changes of the register for a moment if a change of the members has to wait. Its caller tries
-// again within that time.
+// membersFirst passes on the result of a requested change of the members. If that change has to wait, membersFirst
+// pauses the changes of the register for one heartbeat. The caller tries again within that time, and then finds the
+// configuration settled (R27).
 func (c *Core) membersFirst(now Instant, err error) error {
 	if errors.Is(err, ErrReconfiguring) {
 		c.register.pause = timer{now, c.timing.Heartbeat}

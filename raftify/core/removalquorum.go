@@ -14,13 +14,14 @@ type pendingRemoval struct {
 }
 
 // ReconfigureConfirmed is Reconfigure for requested changes. It removes a vote only when a majority of the remaining
-// voters has answered a heartbeat that was sent after the request. Earlier answers are not enough: a voter that
-// failed within the last election timeout would count, and without it and the removed voter the next configuration
-// might never have a majority. ReconfigureConfirmed returns ErrReconfiguring until they have answered, and must be
-// called again. It returns ErrUnsafe if they do not answer within an election timeout. The answer of a voter that the
-// application calls outdated counts only if the removed voter is outdated as well.
+// voters has answered a heartbeat that was sent after the request. Earlier answers are not enough. A voter may have
+// failed a moment ago, and without both that voter and the removed one the next configuration might never have a
+// majority (R16).
 //
-// Automatic demotion (R16) does not need this check, because it removes only a voter that has been silent for long.
+// ReconfigureConfirmed returns ErrReconfiguring until the voters have answered, and must then be called again. It
+// returns ErrUnsafe if they do not answer within an election timeout.
+//
+// An automatic demotion does not need this check, because it removes only a voter that has been silent for long.
 func (c *Core) ReconfigureConfirmed(now Instant, ch Change) error {
 	return c.membersFirst(now, c.reconfigureConfirmed(now, ch))
 }
@@ -47,6 +48,7 @@ func (c *Core) reconfigureConfirmed(now Instant, ch Change) error {
 func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error {
 	id := ch.Member.ID
 	a, ok := c.mem.removals[id]
+	// This is a new request, or the caller has abandoned the earlier one, whose answers are too old by now.
 	if !ok || a.kind != ch.Kind || now.SinceMin(a.at) > 2*c.timing.MinElection {
 		if !c.majorityAnswers(now, next) {
 			return ErrUnsafe
@@ -55,9 +57,17 @@ func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error 
 		c.mem.removals = setBounded(c.mem.removals, id, a)
 		c.broadcastHB(now)
 	}
-	n, anyVoter := 0, c.hook.Outdated(id)
+	// An outdated voter answers heartbeats but cannot acknowledge new data, so it cannot make up for the removed one.
+	// Its answer counts only if the removed voter is outdated as well: then the change makes nothing worse.
+	outdatedCounts := c.hook.Outdated(id)
+	n := 0
 	for _, v := range next.Voters() {
-		if v == c.hs.ID || c.acks[v].received && c.acks[v].seq >= a.seq && (anyVoter || !c.hook.Outdated(v)) {
+		if v == c.hs.ID {
+			n++
+			continue
+		}
+		answered := c.acks[v].received && c.acks[v].seq >= a.seq
+		if answered && (outdatedCounts || !c.hook.Outdated(v)) {
 			n++
 		}
 	}
@@ -75,8 +85,12 @@ func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error 
 // finishLeaves carries out a pending Leave if the remaining voters have answered.
 func (c *Core) finishLeaves(now Instant) {
 	for _, id := range sortedKeys(c.mem.removals) {
-		if a := c.mem.removals[id]; a.requestedByMember && now.SinceMin(a.at) <= c.timing.MinElection &&
-			c.ReconfigureConfirmed(now, Change{Kind: ChangeDemote, Member: Member{ID: id}}) == nil {
+		a := c.mem.removals[id]
+		if !a.requestedByMember || now.SinceMin(a.at) > c.timing.MinElection {
+			continue
+		}
+		err := c.ReconfigureConfirmed(now, Change{Kind: ChangeDemote, Member: Member{ID: id}})
+		if err == nil {
 			return
 		}
 	}

@@ -4,29 +4,36 @@ import "errors"
 
 // ErrStaleDir is returned by New for a directory that is known to be a stale copy: its incarnation has shown more than
 // the directory has, so it was restored from a backup, or copied. Promises and acknowledgements may be missing in it,
-// so it is never used again. With an empty directory the node joins as a new incarnation (R3).
+// so it is never used again. With an empty directory the node joins as a new incarnation (R3.6).
 var ErrStaleDir = errors.New("the data directory is a stale copy, restored from a backup or copied: " +
 	"move it aside and start the node again, and it joins as a new one")
 
-// Proves returns what a run lacks according to the evidence that this node has, or "".
+// Proves returns what a run lacks according to the evidence that this node has, or "". Unlike checkRun it uses only
+// what would convince that run itself.
 func (c *Core) Proves(s HighWaterMark) string {
 	e := c.evidence(c.memoryOf(s.ID, s.Inc))
 	return c.contradicts(s, &e)
 }
 
 // isEvidence reports whether a statement can prove that a directory is a stale copy. In a cluster with node keys it
-// needs a signature. In one without them, a forger could send any other message in any node's name as well.
+// needs the signature of the accused node, or one false message could stop a healthy node for good. In a cluster
+// without keys a forger could send any other message in any node's name as well (R3.6).
 func (c *Core) isEvidence(s *Statement) bool {
 	return s != nil && s.Boot > 0 && (len(s.Sig) > 0 || c.opt.Sign == nil)
 }
 
-// evidence returns the statements about a member's runs, as a message to that member.
+// evidence returns a MsgStale for a member, with the statement and the exit notice that this node has of its runs. Seq
+// names the refused run, which makes the message an objection if it has no evidence (R3.8).
 func (c *Core) evidence(m memory) Message {
 	e := Message{Type: MsgStale, Seq: m.refused.session}
 	if c.isEvidence(&m.statement) {
 		e.Statement = &m.statement
 	}
-	if g, ok := c.exitedRuns[m.ID]; ok && g.Inc == m.Inc && len(g.Sig) > 0 && g.shown().run() != m.refused {
+	// A signed exit notice proves that its run has existed. The notice of the refused run itself proves nothing against
+	// that run.
+	g, ok := c.exitedRuns[m.ID]
+	hasSignedNotice := ok && g.Inc == m.Inc && len(g.Sig) > 0
+	if hasSignedNotice && g.shown().run() != m.refused {
 		e.ExitNotice = &g.ExitNotice
 	}
 	return e
@@ -44,16 +51,17 @@ func (c *Core) contradicts(s HighWaterMark, m *Message) string {
 	return why
 }
 
-// sendEvidence sends the evidence against a run that does not count to that run. A run that has at least as much as
-// the evidence ignores it, so the message may arrive late.
+// sendEvidence sends a member the evidence against its refused run, so that the run stops. The message does no harm if
+// it arrives late: a run that has at least as much as the evidence ignores it.
 func (c *Core) sendEvidence(m memory) {
 	if e := c.evidence(m); e.Statement != nil || e.ExitNotice != nil || e.Seq != 0 {
 		c.sendAfter(c.voteWrite(), m.ID, e, false)
 	}
 }
 
-// stepStale handles the claim that this directory is a stale copy. Any node may send it. The node gives its directory
-// up only for evidence.
+// stepStale handles the claim that this directory is a stale copy. Any node may send the claim, so this node gives its
+// directory up only for evidence (R3.6). It compares the evidence with the state in which this run began, because later
+// progress does not bring back what the copy has forgotten.
 func (c *Core) stepStale(now Instant, m Message) error {
 	why := c.contradicts(c.firstStatement.HighWaterMark, &m)
 	if why == "" {
@@ -63,11 +71,12 @@ func (c *Core) stepStale(now Instant, m Message) error {
 	return nil
 }
 
-// giveUpDir marks this directory as unusable, durably. Otherwise each restart would raise the boot number, until the
-// directory could pass for the newest one.
+// giveUpDir marks this directory as unusable, and drops all messages that have not left yet. The mark is durable.
+// Otherwise each restart would raise the boot number, until the directory could pass for the newest one (R3.6).
 func (c *Core) giveUpDir(now Instant, why string) {
 	c.stepDown(now, "this directory is a stale copy", 0)
-	c.hs.Stale, c.dirty = true, true
+	c.hs.Stale = true
+	c.dirty = true
 	c.nextWrite.stale = why
 	c.out = nil
 	c.held = nil
@@ -77,13 +86,15 @@ func (c *Core) giveUpDir(now Instant, why string) {
 }
 
 // replacedIn reports whether a configuration has another incarnation under this node's id. The leader's messages for
-// that one arrive here. A node that followed them would look healthy, although none of its acknowledgements counts.
+// that incarnation arrive here. If this node followed them it would look healthy, although none of its acknowledgements
+// counts (R3.10).
 func (c *Core) replacedIn(cfg Configuration) bool {
 	m, ok := cfg.Member(c.hs.ID)
 	return ok && m.Inc != c.hs.Inc
 }
 
-// noteReplaced raises an alarm and forgets the leader, if this incarnation was replaced after the configuration old.
+// noteReplaced raises an alarm and forgets the leader, if the change from old to the present configuration has replaced
+// this incarnation.
 func (c *Core) noteReplaced(old Configuration) {
 	if !c.replacedIn(c.hs.Cfg) || c.replacedIn(old) {
 		return

@@ -8,7 +8,7 @@ package core
 // always, and others may elect a leader meanwhile. It is granted once until the next heartbeat or quorum.
 type stallGrace struct {
 	timer timer
-	spent bool
+	spent bool // the grace was used, and is not granted again before the next heartbeat or quorum
 }
 
 // stallHeartbeats is how many heartbeats fall due between two turns of a stalled driver. Without a stall there is at
@@ -28,7 +28,10 @@ func (c *Core) Stalled(now Instant) {
 	p := &c.stallGrace
 	switch c.role {
 	case RoleLeader:
-		if lost := c.lostQuorum(now); !lost || !p.spent {
+		// A stall that has not cost the quorum does not use up the grace. A leader that stalls again and again without
+		// a quorum gets the grace only once, and then steps down.
+		lost := c.lostQuorum(now)
+		if !lost || !p.spent {
 			*p = stallGrace{timer{now, c.timing.MinElection}, lost}
 		}
 	case RoleFollower:

@@ -9,21 +9,24 @@ import (
 // coldStartTimeouts is Timing.ColdStart in election timeouts.
 const coldStartTimeouts = 10
 
-// ColdStart returns how long nodes that have all just started wait for a missing member (R3).
+// ColdStart returns how long nodes that have all just started wait for a missing member. They may all have been
+// restored from backups, and only the missing member could reveal that (R3.7).
 func (t Timing) ColdStart() time.Duration { return coldStartTimeouts * t.MinElection }
 
-// startupCheck asks all members whether they remember more of this node's incarnation than its directory has (R3).
-// Until it ends, the node does not vote, campaign or acknowledge. A quorum of answers would prove nothing, since the
-// member that remembers may be the missing one. To wait for all members would let one failed node and one restart stop
-// the cluster. So the check ends in three ways:
+// startupCheck asks all members whether they remember more of this node's incarnation than its directory has. The
+// directory may be a stale copy, so the node does not vote, campaign or acknowledge data until the check ends (R3.7).
+//
+// The answers of a majority would prove nothing, since the member that remembers may be the missing one. But to wait
+// for all members would let one failed node and one restart stop the cluster. So the check ends in one of three ways:
 //
 //   - All members have answered.
-//   - A member has answered whose own check is over, and MinElection has passed, in which the node could not vote
-//     anyway (R4). That member was not restored together with this node.
-//   - ColdStart has passed since the first contact with a member. The time before does not count: the network of a
-//     restored machine may come up long after the node.
+//   - A member has answered whose own check is over, so it was not restored together with this node. MinElection must
+//     have passed too. That gives the others time to answer and costs nothing, because a new run is sticky for so long
+//     anyway (R4).
+//   - ColdStart has passed since the first contact with a member. The time before does not count, because the network
+//     of a restored machine may come up long after the node.
 //
-// Members that have not answered by then are asked for the rest of the run.
+// Members that have not answered by then are asked for the rest of the run, see stillAsks.
 type startupCheck struct {
 	on        bool
 	start     Instant
@@ -44,7 +47,8 @@ func (s *startupCheck) clone() startupCheck {
 // awaits reports whether the answer of a member is still missing.
 func (s *startupCheck) awaits(id NodeID) bool { return s.answered != nil && !s.answered[id] }
 
-// withholdsAck reports whether the heartbeats of a leader must stay unanswered.
+// withholdsAck reports whether the heartbeats of a leader must stay unanswered. A leader that has answered the question
+// gets its answers before the check is over, so that the restart of a follower does not cost it the quorum (R3.7).
 func (s *startupCheck) withholdsAck(leader NodeID) bool {
 	return s.objected || s.on && s.awaits(leader)
 }
@@ -68,6 +72,7 @@ func (c *Core) beginColdStart(now Instant) {
 	}
 }
 
+// endStartupCheck gives this run its rights. It keeps the list of answers, because the missing members are still asked.
 func (c *Core) endStartupCheck(now Instant) {
 	if c.startupCheck.on {
 		c.startupCheck = startupCheck{answered: c.startupCheck.answered}
@@ -93,7 +98,8 @@ func (c *Core) tickStartupCheck(now Instant) {
 		return
 	}
 	if now.SinceMin(a.start) >= c.timing.MinElection {
-		if a.vouched || a.coldStart.after > 0 && a.coldStart.expired(now) {
+		coldStartOver := a.coldStart.after > 0 && a.coldStart.expired(now)
+		if a.vouched || coldStartOver {
 			c.endStartupCheck(now)
 			return
 		}
@@ -109,7 +115,8 @@ func (c *Core) tickStartupCheck(now Instant) {
 	}
 	a.last = now
 	for _, m := range c.hs.Cfg.Members {
-		// A member that has answered during its own check may have finished that since.
+		// A member that has answered during its own check is asked again, because it may have finished that check
+		// since.
 		if m.ID != c.hs.ID && (a.awaits(m.ID) || !a.vouched) {
 			c.sendDurable(m.ID, c.question(), false)
 		}
@@ -122,27 +129,40 @@ func (c *Core) question() Message {
 	return Message{Type: MsgPing, Seq: c.opt.Session, Statement: &s}
 }
 
-// stillAsks reports whether a member has yet to compare the beginning of this run with its memory. Later statements
-// would hide a stale copy: restored nodes that elect a leader soon have a higher term than the member remembers.
+// stillAsks reports whether a member has yet to compare the beginning of this run with its memory. Until then it gets
+// only the first statement. A later one would hide a stale copy, because restored nodes that elect a leader soon have a
+// higher term than the member remembers (R3.9).
 func (c *Core) stillAsks(id NodeID) bool { return c.startupCheck.awaits(id) }
 
-// checkConfigSender judges the statement that comes with a configuration, before the configuration is adopted. A
-// configuration that restored nodes have made must not replace the one of a member that remembers more.
+// checkConfigSender judges the statement that comes with a configuration, before the configuration is adopted. Restored
+// nodes may have elected a leader while this node was away. Their configuration then has a greater version, but must
+// not replace the one here, which has what they have forgotten (R3.9).
 func (c *Core) checkConfigSender(m Message) error {
+	if m.Cfg == nil || m.Statement == nil {
+		return nil
+	}
+	// This node remembers only its own members. checkSender deals with all other senders.
 	sender, ok := c.hs.Cfg.Member(m.From)
-	if m.Cfg == nil || m.Statement == nil || !ok || sender.Inc != m.Inc || m.ClusterID != c.hs.ClusterID {
+	if !ok || sender.Inc != m.Inc || m.ClusterID != c.hs.ClusterID {
 		return nil
 	}
 	return c.stepStatement(m.Header, *m.Statement)
 }
 
-// stepPing handles the sender's statement and answers its question, if there are any. A run that asks gets an answer
-// only if its statement shows at least as much as this node remembers.
+// stepPing handles the three uses of a Ping:
+//
+//   - With a statement and a Seq it is the question of a startup check. It gets an answer only if the statement shows
+//     at least as much as this node remembers (R3.7).
+//   - With a statement alone it is the periodic statement, and needs no answer (R3.4).
+//   - With neither it only probes whether this node is reachable (R16).
 func (c *Core) stepPing(m Message) error {
 	switch {
 	case m.Statement != nil:
-		if err := c.stepStatement(m.Header, *m.Statement); err != nil || m.Seq == 0 {
+		if err := c.stepStatement(m.Header, *m.Statement); err != nil {
 			return err
+		}
+		if m.Seq == 0 {
+			return nil
 		}
 	case m.Seq != 0:
 		return dropped("%s asks without a statement", m.From)
@@ -151,25 +171,31 @@ func (c *Core) stepPing(m Message) error {
 	return nil
 }
 
-// stepPong notes that a member counts this run, so it knows of no later one.
+// stepPong records that a member remembers no more than this run began with. The answer must repeat this run's session,
+// because an answer to an earlier run proves nothing about this one.
 func (c *Core) stepPong(now Instant, m Message) {
 	a := &c.startupCheck
 	if a.answered == nil || a.objected || m.Seq != c.opt.Session {
 		return
 	}
 	a.answered[m.From] = true
-	a.vouched = a.on && (a.vouched || !m.OK)
+	senderStillChecks := m.OK
+	a.vouched = a.on && (a.vouched || !senderStillChecks)
 	if len(c.unanswered()) == 0 {
 		c.endStartupCheck(now)
 	}
 }
 
 // stepObjection handles a member's refusal of this run that comes without evidence. The member has seen messages that
-// are newer than the last statement. The directory stays usable, but this run never ends its check.
+// are newer than its last statement of this node. That is not enough to give the directory up. But the member is
+// probably right, so this run never ends its check, and never votes (R3.8).
 func (c *Core) stepObjection(m Message) error {
 	a := &c.startupCheck
 	sender, ok := c.hs.Cfg.Member(m.From)
-	if !a.on || a.objected || m.Seq != c.opt.Session || !ok || sender.Inc != m.Inc {
+	fromMember := ok && sender.Inc == m.Inc
+	aboutThisRun := m.Seq == c.opt.Session
+	tooLate := !a.on || a.objected
+	if !fromMember || !aboutThisRun || tooLate {
 		return dropped("%s claims without evidence that this directory is a stale copy", m.From)
 	}
 	a.objected = true

@@ -8,6 +8,7 @@ import (
 	"slices"
 )
 
+// dropped returns an ErrDropped with the reason.
 func dropped(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrDropped, fmt.Sprintf(format, args...))
 }
@@ -19,6 +20,8 @@ func (c *Core) Step(now Instant, m Message) error {
 	return err
 }
 
+// step checks a message in three stages: its address, its sender, and its term. Some types of messages leave early,
+// because the later checks do not apply to them.
 func (c *Core) step(now Instant, m Message) error {
 	if c.hs.Stale {
 		return dropped("this directory is a stale copy")
@@ -32,9 +35,14 @@ func (c *Core) step(now Instant, m Message) error {
 	if err := c.checkConfigSender(m); err != nil {
 		return err
 	}
-	if m.Type != MsgExitNotice { // its header is not authenticated
+	// Any message of a cluster shows that this node must not bootstrap another one (R26.3). An exit notice is the
+	// exception, because its header is not authenticated.
+	if m.Type != MsgExitNotice {
 		c.boot.noteCluster(c, m.Header)
 	}
+
+	// These messages count although the sender may be no member. It is about to become one, or the message has signed
+	// evidence that is true whoever delivers it (R3.1).
 	switch m.Type {
 	case MsgBootProbe, MsgBootInfo, MsgBootPropose, MsgBootPromise:
 		return c.boot.step(c, now, m)
@@ -51,12 +59,21 @@ func (c *Core) step(now Instant, m Message) error {
 		return c.stepStale(now, m)
 	default:
 	}
-	if err := c.checkSender(now, m.Header, m.Cfg, m.Type != MsgTerm); err != nil {
+
+	// A sender that is no member gets a MsgTerm. A MsgTerm itself gets no answer, or two nodes could exchange them for
+	// ever.
+	answer := m.Type != MsgTerm
+	if err := c.checkSender(now, m.Header, m.Cfg, answer); err != nil {
 		return err
 	}
 	if m.ExitNotice != nil {
-		_ = c.onExitNotice(now, *m.ExitNotice, false) // only the rest of the message decides whether it counts
+		// The notice may end this node's stickiness, so it is handled before the vote request that carries it. An
+		// outdated notice does not make the request invalid.
+		_ = c.onExitNotice(now, *m.ExitNotice, false)
 	}
+
+	// These messages do not raise the term by themselves. Otherwise a node that campaigns in vain could depose a
+	// working leader (R2, R4).
 	switch m.Type {
 	case MsgPreVote:
 		return c.stepPreVote(now, m)
@@ -69,17 +86,21 @@ func (c *Core) step(now Instant, m Message) error {
 		return nil
 	default:
 	}
+
+	// All other messages follow Raft's rule for terms: a higher term is adopted, and a lower one is rejected (R2).
 	if m.Term > c.hs.Term {
 		c.setTerm(now, m.Term, "higher term from "+string(m.From))
 	}
-	// A pre-vote raises no term. So a voter may grant one while its term is lower than the candidate's. NextTerm and
-	// the round number identify the request (R4).
+	// A granted pre-vote is the exception. A pre-vote raises no term, so a voter may grant one while its term is lower
+	// than the candidate's. If that answer were dropped, two connected voters of three could stay without a leader for
+	// ever. NextTerm and the round number identify the request instead (R4).
 	granted := m.Type == MsgPreVoteResp && m.OK
 	if m.Term < c.hs.Term && !granted {
 		switch m.Type {
 		case MsgHB, MsgTimeoutNow, MsgLeave, MsgRegister:
 			c.sendTerm(m.From)
-		default: // an answer: its sender gets the newer term with its next request
+		default:
+			// The message is itself an answer. Its sender learns the newer term with its next request.
 		}
 		return dropped("%v of term %d, this is term %d", m.Type, m.Term, c.hs.Term)
 	}
@@ -91,6 +112,8 @@ func (c *Core) step(now Instant, m Message) error {
 	case MsgHB:
 		return c.stepHB(now, m)
 	case MsgHBAck:
+		// The answer shows which configuration is durable on the sender. If an earlier run had a newer one, the sender
+		// runs on a stale copy (R3.3).
 		s := c.shownBy(m.Header)
 		s.Cfg = m.CfgVersion
 		if err := c.checkRun(s); err != nil {
@@ -112,7 +135,8 @@ func (c *Core) step(now Instant, m Message) error {
 	return nil
 }
 
-// sendTerm answers a message of a lower term with this node's term and configuration (R2).
+// sendTerm sends this node's term and configuration to a node that is behind. If that node got no answer, it would go
+// on leading or campaigning with its outdated state (R2).
 func (c *Core) sendTerm(to NodeID) {
 	cfg := c.durableCfg
 	m := Message{Type: MsgTerm}
@@ -122,39 +146,27 @@ func (c *Core) sendTerm(to NodeID) {
 	c.sendDurable(to, m, false)
 }
 
-// checkSender decides whether a message counts (R3). It adopts a newer configuration in the message first (R15). With
-// answer, a sender that is no member receives the configuration.
+// checkSender returns an error unless the sender is a member of this cluster, with the incarnation that the
+// configuration has for it (R3.1), and in a run that counts (R3.3). cfg is the configuration in the message, or nil.
+// With answer, a sender that is no member receives this node's configuration, and so learns that it was removed or
+// replaced.
 func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer bool) error {
-	if c.hs.Cfg.Version.Ver == 0 {
-		if cfg == nil || cfg.Version.Ver == 0 {
-			return dropped("no configuration yet")
+	if !c.hasConfig() {
+		if err := c.enterCluster(now, h, cfg); err != nil {
+			return err
 		}
-		if c.invitedBy(h, *cfg) {
-			c.hs.ClusterID = h.ClusterID
-			c.adoptFirst(now, *cfg)
-			c.event(Event{Kind: EventJoined, Cfg: cfg.Version})
-			return c.checkSender(now, h, nil, answer)
-		}
-		if h.ClusterID == (ClusterID{}) || h.ClusterID != c.hs.Promise {
-			return c.boot.unpromised(c, h, *cfg)
-		}
-		if m, ok := cfg.Member(c.hs.ID); !ok || m.Inc != c.hs.Inc {
-			return dropped("configuration without this node")
-		}
-		if c.boot.heardOther(c) {
-			return c.boot.refuse(c)
-		}
-		c.hs.ClusterID = h.ClusterID
-		c.adoptFirst(now, *cfg)
-		c.event(Event{Kind: EventBootstrapped, Cfg: cfg.Version})
 	}
 	if h.ClusterID != c.hs.ClusterID {
 		c.alarm("message from %s belongs to cluster %v, this is %v", h.From, h.ClusterID, c.hs.ClusterID)
 		return dropped("of cluster %v", h.ClusterID)
 	}
+	// A newer configuration is adopted before the sender is judged. This node may have been away while all members that
+	// it knows were replaced, and would then ignore the present ones for ever (R3.1, R15).
 	if cfg != nil && cfg.Version.Compare(c.hs.Cfg.Version) > 0 {
 		c.adoptConfig(now, *cfg)
 	}
+	// A node with another incarnation has lost its disk, and with it the memory of its votes. It must not use the
+	// rights of the old incarnation.
 	m, ok := c.hs.Cfg.Member(h.From)
 	if !ok || m.Inc != h.Inc {
 		if answer {
@@ -168,34 +180,69 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer boo
 	if err := c.checkRun(c.shownBy(h)); err != nil {
 		return err
 	}
+
+	// The message counts.
 	if c.opt.Membership != nil {
 		c.mem.heard[h.From] = heardFrom{h.Inc, now}
 	}
 	if c.mem.announced[h.From].inc != h.Inc {
-		delete(c.mem.announced, h.From) // the member's directory is not lost
+		// Another incarnation may have asked to join under this id. The member's own directory is evidently not lost,
+		// so LostVoters must not report it.
+		delete(c.mem.announced, h.From)
 	}
 	c.beginColdStart(now)
 	return nil
 }
 
-// invitedBy reports whether a configuration admits this node, which has none: as a learner, with its present
-// incarnation. It becomes a voter of a first configuration only by its own promise (R26).
-func (c *Core) invitedBy(h Header, cfg Configuration) bool {
-	m, ok := cfg.Member(c.hs.ID)
-	return ok && m.Inc == c.hs.Inc && !m.Voter && cfg.Version.CTerm > 0 && h.ClusterID != (ClusterID{}) &&
-		c.opt.Membership != nil
+// enterCluster adopts the configuration in a message as this node's first one, or returns why it must not. There are
+// two ways into a cluster: a leader has added the node as a learner, or the node has promised this very cluster during
+// the bootstrap. So a node never begins as a voter without its own promise (R26.5).
+func (c *Core) enterCluster(now Instant, h Header, cfg *Configuration) error {
+	if cfg == nil || cfg.Version.Ver == 0 {
+		return dropped("no configuration yet")
+	}
+	if c.invitedBy(h, *cfg) {
+		c.hs.ClusterID = h.ClusterID
+		c.adoptFirst(now, *cfg)
+		c.event(Event{Kind: EventJoined, Cfg: cfg.Version})
+		return nil
+	}
+	if h.ClusterID == (ClusterID{}) || h.ClusterID != c.hs.Promise {
+		return c.boot.unpromised(c, h, *cfg)
+	}
+	if m, ok := cfg.Member(c.hs.ID); !ok || m.Inc != c.hs.Inc {
+		return dropped("configuration without this node")
+	}
+	// This node has met an existing cluster since its promise. It must not help to start a second one (R26.3).
+	if c.boot.heardOther(c) {
+		return c.boot.refuse(c)
+	}
+	c.hs.ClusterID = h.ClusterID
+	c.adoptFirst(now, *cfg)
+	c.event(Event{Kind: EventBootstrapped, Cfg: cfg.Version})
+	return nil
 }
 
-// adoptFirst adopts the first configuration of a node. The directory may be a restored one, so the node asks the
-// members what they remember of it, as on startup.
+// invitedBy reports whether a leader has added this node to cfg as a learner, with its present incarnation. That is
+// safe to accept without a promise, because a learner counts in no majority (R26.9).
+func (c *Core) invitedBy(h Header, cfg Configuration) bool {
+	m, ok := cfg.Member(c.hs.ID)
+	asLearner := m.Inc == c.hs.Inc && !m.Voter
+	byLeader := cfg.Version.CTerm > 0 && h.ClusterID != (ClusterID{})
+	return ok && asLearner && byLeader && c.opt.Membership != nil
+}
+
+// adoptFirst adopts the first configuration of a node. The directory may be a copy from just before the node entered
+// the cluster. So the node asks the members what they remember of it, as on startup (R26.5).
 func (c *Core) adoptFirst(now Instant, cfg Configuration) {
 	c.adoptConfig(now, cfg)
 	c.beginStartupCheck(now)
 }
 
-// adoptConfig adopts a newer configuration (R15).
+// adoptConfig adopts a configuration with a greater version, from whichever node it comes. That is safe because only a
+// leader makes configurations, and a version identifies its configuration (R15, I11).
 func (c *Core) adoptConfig(now Instant, cfg Configuration) {
-	if c.role == RoleLeader && !c.takingOver && cfg.Version.CTerm == c.hs.Term {
+	if c.isActiveLeader() && cfg.Version.CTerm == c.hs.Term {
 		c.alarm("I11: configuration %+v of this leader's own term was not installed by it", cfg.Version)
 		return
 	}
@@ -206,31 +253,39 @@ func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	c.hs.Cfg.Register = cfg.Register
 	c.dirty = true
 	c.noteMembers(now, old)
+	// The configuration proves that term CTerm has had a leader, so this node moves to that term. The first
+	// configuration has no CTerm, and FirstTerm takes its place (R26.4).
 	if term := cmp.Or(cfg.Version.CTerm, c.opt.FirstTerm); term > c.hs.Term {
 		c.setTerm(now, term, "configuration of a higher term")
 	}
-	if cfg.Version.CTerm == c.hs.Term && c.hs.Vote.Kind == VoteNone && cfg.Version.CTerm > 0 {
+	// This node must not vote in a term that has a leader already. That leader may have changed the voters since its
+	// election, so a second candidate could find a majority that shares no voter with the first one (R15).
+	termHasLeader := cfg.Version.CTerm > 0 && cfg.Version.CTerm == c.hs.Term
+	if termHasLeader && c.hs.Vote.Kind == VoteNone {
 		c.setVote(Vote{Kind: VoteClosed})
 	}
 	switch c.role {
 	case RolePreCandidate, RoleCandidate, RoleLeader:
+		// The votes so far were counted among the old voters. They need not be a majority of the new ones (R6).
 		c.stepDown(now, "another configuration was adopted", 0)
 	case RoleFollower, RoleLearner:
 		c.role = c.idleRole()
 	}
 	kind := EventConfig
-	if !bytes.Equal(old.Register, cfg.Register) && slices.Equal(old.Members, cfg.Members) &&
-		slices.Equal(old.Admissions, cfg.Admissions) {
+	sameMembers := slices.Equal(old.Members, cfg.Members) && slices.Equal(old.Admissions, cfg.Admissions)
+	if sameMembers && !bytes.Equal(old.Register, cfg.Register) {
 		kind = EventRegister
 	}
 	c.event(Event{Kind: kind, Cfg: cfg.Version})
 	c.observe(now)
 }
 
-// Admit decides whether a message of the application's layer counts, and raises the term if necessary (R2, R3). With
-// fromLeader the sender claims to lead its term. The first such message of a term fixes the vote, which becomes
-// durable before anything that the application writes after this call. If Admit returns false, the application must
-// ignore the message.
+// Admit decides whether a message of the application counts. If it returns false, the application must ignore the
+// message. Both layers share one term, so the message passes the same checks of sender and term as a message of the
+// election, and may raise the term (R2, R3.1).
+//
+// With fromLeader the sender claims to lead its term. The first such message of a term uses up this node's vote, see
+// acceptLeader. The vote becomes durable before anything that the application writes after this call.
 func (c *Core) Admit(now Instant, h Header, fromLeader bool) bool {
 	ok := c.admit(now, h, fromLeader)
 	c.runCommands(now)
@@ -238,7 +293,10 @@ func (c *Core) Admit(now Instant, h Header, fromLeader bool) bool {
 }
 
 func (c *Core) admit(now Instant, h Header, fromLeader bool) bool {
-	if h.To != c.hs.ID || h.From == c.hs.ID || h.From == "" || c.hs.Cfg.Version.Ver == 0 || c.hs.Stale {
+	if h.To != c.hs.ID || h.From == c.hs.ID || h.From == "" {
+		return false
+	}
+	if !c.hasConfig() || c.hs.Stale {
 		return false
 	}
 	if c.checkSender(now, h, nil, true) != nil {
@@ -259,9 +317,9 @@ func (c *Core) admit(now Instant, h Header, fromLeader bool) bool {
 	return true
 }
 
-// acceptLeader notes the leader of the current term. It returns false if the term already has another one, or if this
-// incarnation was replaced.
+// acceptLeader records the leader of the current term. It returns false if this node must not follow that leader.
 func (c *Core) acceptLeader(now Instant, id NodeID) bool {
+	// The leader's messages are meant for the incarnation that has replaced this one (R3.10).
 	if c.replacedIn(c.hs.Cfg) {
 		return false
 	}
@@ -275,10 +333,13 @@ func (c *Core) acceptLeader(now Instant, id NodeID) bool {
 	}
 	changed := c.leader != id
 	c.leader = id
+	// To accept a leader uses up the vote, even if this node took no part in the election. Raft does not need this.
+	// Here the leader may change the voters, and a second candidate of this term could then find a majority among nodes
+	// that never voted (R2).
 	if c.hs.Vote.Kind == VoteNone {
 		c.setVote(Vote{Kind: VoteFor, ID: id})
 	}
-	if c.role == RolePreCandidate || c.role == RoleCandidate {
+	if c.isCampaigning() {
 		c.clearRole()
 		c.role = c.idleRole()
 		changed = true
@@ -290,6 +351,8 @@ func (c *Core) acceptLeader(now Instant, id NodeID) bool {
 	return true
 }
 
+// stepHB handles a heartbeat of the current term: this node becomes sticky again, restarts its election timeout, and
+// answers.
 func (c *Core) stepHB(now Instant, m Message) error {
 	if !c.acceptLeader(now, m.From) {
 		return dropped("this node does not follow %s in term %d", m.From, m.Term)
@@ -312,12 +375,19 @@ type receivedHeartbeat struct {
 	acked bool
 }
 
-// acknowledge answers the newest heartbeat if its term is still the current one (R15). The answer asserts the term,
-// the vote and the durable configuration. It waits only for the first two: each takeover makes a new configuration,
-// and a leader whose followers have slow disks would lose its quorum. Durable calls acknowledge again when one of the
-// three has become durable.
+// acknowledge answers the newest heartbeat. The answer asserts the term, the vote, and the configuration that is
+// durable here.
+//
+// The answer waits until the term and the vote are durable, but not for a newer configuration. Each takeover makes a
+// new configuration, so a leader whose followers have slow disks would otherwise lose its quorum. Durable calls
+// acknowledge again when one of the three has become durable (R15).
 func (c *Core) acknowledge(now Instant) {
-	if c.heartbeat.seq == 0 || c.heartbeat.term != c.hs.Term || c.leader == "" || c.role == RoleLeader {
+	// A heartbeat is answered only in its own term. The leader takes the answer as proof that this node had the
+	// configuration while it was still in the leader's term (R14).
+	if c.heartbeat.seq == 0 || c.heartbeat.term != c.hs.Term {
+		return
+	}
+	if c.leader == "" || c.role == RoleLeader {
 		return
 	}
 	if c.voteWrite() > c.durable || c.startupCheck.withholdsAck(c.leader) {
@@ -326,15 +396,19 @@ func (c *Core) acknowledge(now Instant) {
 	c.heartbeat.acked = true
 	ack := Message{
 		Type: MsgHBAck, Seq: c.heartbeat.seq, CfgVersion: c.durableCfg.Version, Fitness: c.reportedFitness(),
+		// The leader's lease must not outlast this node's stickiness, also if their timings differ (R21).
 		Attachment: binary.BigEndian.AppendUint64(nil, uint64(c.timing.LeaseDuration())),
 	}
 	ack.Reachable, ack.OK = c.reachable(now)
 	c.send(c.leader, ack)
+	// While a newer configuration is being written, the heartbeat is kept for a second answer.
 	if c.durableCfg.Version == c.hs.Cfg.Version {
 		c.heartbeat = receivedHeartbeat{}
 	}
 }
 
+// stepTimeoutNow campaigns at once, because the leader hands over to this node. It skips the pre-vote, which the voters
+// would refuse while they are sticky to that leader (R22).
 func (c *Core) stepTimeoutNow(now Instant, m Message) error {
 	if m.From != c.leader || c.role != RoleFollower || !c.selfVoter() {
 		return dropped("TimeoutNow from %s, but the leader is %q", m.From, c.leader)

@@ -39,13 +39,16 @@ func DefaultTiming(performance int) Timing {
 	}
 }
 
-// LeaseDuration returns D of R21, or 0 without leases.
+// LeaseDuration returns how long a leader's lease lasts after a heartbeat, or 0 without leases. It is a little shorter
+// than Lease, because the lease must end before any voter stops being sticky, even if the leader's clock is slow and
+// the voter's clock is fast (D in R21).
 func (t Timing) LeaseDuration() time.Duration { return t.slowest(t.Lease) }
 
-// QuorumTimeout returns the age of the quorum time at which the leader steps down (R18).
+// QuorumTimeout returns how long a leader goes on without answers of a majority. It is a little shorter than
+// MinElection, so that the leader steps down before its voters time out (R18).
 func (t Timing) QuorumTimeout() time.Duration { return t.slowest(t.MinElection) }
 
-// slowest returns the time that the slowest clock of the cluster shows when d has passed on the fastest.
+// slowest returns the time that the slowest clock of the cluster shows when d has passed on the fastest, less Epsilon.
 func (t Timing) slowest(d time.Duration) time.Duration {
 	return max(time.Duration(float64(d)*(1-t.Drift)/(1+t.Drift))-t.Epsilon, 0)
 }
@@ -82,22 +85,24 @@ func (t Timing) Validate() error {
 	return errors.Join(errs...)
 }
 
-// NextTick returns how long Tick would have nothing to do if no input arrives: until the next heartbeat, the moment
-// at which the leader steps down, or the end of the election timeout. It returns at most one heartbeat, and a quarter
-// of one in states with more timers. The result may be too short. It is 0 if something is due.
+// NextTick returns how long the driver may sleep before the next Tick, if no input arrives. It returns 0 if something
+// is due, and at most one heartbeat. The result may be shorter than necessary.
+//
+// NextTick computes the time only for the two states in which a healthy node spends its life: a leader, and a follower
+// with a leader. The other states have more timers, and get a quarter of a heartbeat.
 func (c *Core) NextTick(now Instant) time.Duration {
 	least := c.timing.Heartbeat / 4
 	var left time.Duration
 	switch {
-	case c.hs.Cfg.Version.Ver == 0 || c.startupCheck.on:
+	case !c.hasConfig() || c.startupCheck.on:
 		return least
-	case c.role == RoleLeader && !c.takingOver && c.transfer == nil && !c.wantsMoreVotes:
+	case c.isActiveLeader() && c.transfer == nil && !c.wantsMoreVotes:
 		at, ever := c.majoritySent(now, c.electedAt)
 		if !ever {
 			return least
 		}
 		left = min(c.timing.Heartbeat-now.SinceMax(c.lastHB), c.timing.QuorumTimeout()-now.SinceMax(at))
-	// also after a refused connection, which has set the timer
+	// A refused connection needs no case of its own, because Suspect has shortened the timer.
 	case c.role == RoleFollower && c.leader != "" && !c.stickinessLifted:
 		left = c.timer.after + c.hook.CampaignDelay() - now.SinceMin(c.timer.start)
 	default:

@@ -24,7 +24,8 @@ type Inc [16]byte
 // String returns the first four bytes in hex, enough to tell incarnations apart in a log.
 func (i Inc) String() string { return hex.EncodeToString(i[:4]) }
 
-// ClusterID is the hash of the cluster's first configuration (PROTOCOL R26).
+// ClusterID is the hash of the cluster's first configuration. That covers the incarnations of the initial members, so a
+// second bootstrap of the same peer list has another id (R26.1).
 type ClusterID [32]byte
 
 // String returns the first four bytes in hex.
@@ -51,11 +52,15 @@ func (i Instant) SinceMin(earlier Instant) time.Duration {
 // VoteKind is the state of a node's one vote in a term.
 type VoteKind uint8
 
-// The states of a vote. VoteClosed: the node learned from a configuration or a certificate that the term has a
-// leader, and does not know which. It votes for nobody in this term (R11, R15).
+// The states of a vote.
 const (
+	// VoteNone means that the vote is still free.
 	VoteNone VoteKind = iota + 1
+	// VoteFor means that the node has voted for Vote.ID, or has accepted that node as the leader of the term.
 	VoteFor
+	// VoteClosed means that the term has a leader, but the node has learned that from a configuration or a commit
+	// certificate, which do not name the leader. A vote for anybody could elect a second leader, so the node votes for
+	// nobody in this term (R11, R15).
 	VoteClosed
 )
 
@@ -86,7 +91,9 @@ type Member struct {
 	Voter bool   // false: learner
 }
 
-// ConfigVersion orders configurations: by the term of the leader that installed them, then by Ver.
+// ConfigVersion orders configurations: by the term of the leader that installed them, then by Ver. It has the role that
+// the term and the index of the last log entry have in Raft. Each new leader sets CTerm to its own term, so its
+// configuration wins over one that an earlier leader could not spread any more.
 type ConfigVersion struct {
 	CTerm Term
 	Ver   uint64
@@ -103,7 +110,7 @@ type Configuration struct {
 	Version    ConfigVersion
 	Members    []Member
 	Admissions []Admission
-	Register   []byte // a value of the application (R27)
+	Register   []byte // a value of the application, which is replicated together with the members (R27)
 }
 
 // Member returns the member with an id.
@@ -174,7 +181,8 @@ func (c Configuration) Hash() ClusterID {
 
 // NewConfig returns a configuration with sorted members and admissions.
 func NewConfig(key ConfigVersion, members []Member, admissions ...Admission) Configuration {
-	ms, ps := slices.Clone(members), slices.Clone(admissions)
+	ms := slices.Clone(members)
+	ps := slices.Clone(admissions)
 	slices.SortFunc(ms, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 	slices.SortFunc(ps, func(a, b Admission) int { return cmp.Compare(a.ID, b.ID) })
 	return Configuration{Version: key, Members: ms, Admissions: ps}
@@ -190,8 +198,9 @@ type HardState struct {
 	Term      Term
 	Vote      Vote
 	Cfg       Configuration
-	Promise   ClusterID // hash of the version-1 configuration that was promised during the bootstrap (R26)
-	Stale     bool      // this directory is a stale copy and is never used again (see ErrStaleDir)
+	// Promise is the hash of the first configuration that this node has promised to adopt during the bootstrap (R26.1).
+	Promise ClusterID
+	Stale   bool // this directory is a stale copy and is never used again (see ErrStaleDir)
 	// Statements holds the newest statement of each other member, sorted by id. The slice is never modified.
 	Statements []Statement
 }
@@ -215,10 +224,10 @@ const (
 	MsgBootPromise // bootstrap: the promise is durable
 	MsgJoin        // a node that is no member, or has no leader, asks to be admitted
 	MsgJoinResp    // carries the configuration, and from the leader a token for the next Join
-	MsgPing        // probes a member that sent nothing for a while (R16), and carries a statement (R3)
+	MsgPing        // probes a member that sent nothing for a while (R16), or carries a statement (R3.4)
 	MsgPong
 	MsgExitNotice // a run of a node has ended; only the signed notice in it counts (R23)
-	MsgStale      // evidence for a run that does not count: its directory is a stale copy (R3)
+	MsgStale      // evidence for a run that does not count: its directory is a stale copy (R3.6)
 	MsgLeave      // a member asks its leader for a demotion (R16)
 	MsgLeaveResp  // the demotion is settled, or refused: Seq has the reason
 	MsgRegister   // a member asks its leader to change the register (R27)
@@ -270,6 +279,8 @@ type Header struct {
 //	Leave        CfgVersion, OK (one voter may remain)      LeaveResp OK, Seq (reason)
 //	Register     Seq (of the request), Attachment           RegisterResp  Seq (of the Register), Attachment (value)
 //
+// For tickets and numbers see bootstrap, and for tokens see joinRequest.
+//
 // The Attachment of an HBAck is the sender's Timing.LeaseDuration: nanoseconds, 8 bytes, big-endian.
 type Message struct {
 	Type MessageType
@@ -285,11 +296,12 @@ type Message struct {
 	Addr       string
 	Promise    ClusterID
 	Attachment []byte
-	// ExitNotice, in a PreVote or Vote, tells the receiver why it need not be sticky any more. The driver has
-	// verified it.
+	// ExitNotice, in a PreVote or Vote, proves that the old leader has exited, so that the receiver need not be sticky
+	// any more. The driver has verified its signature.
 	ExitNotice *ExitNotice
-	// Statement describes the sender, or in MsgStale the receiver. The driver has verified it. Each message with Cfg
-	// has the first statement of the run, until the receiver has answered that one.
+	// Statement describes the sender, or in MsgStale the receiver. The driver has verified its signature. A message
+	// with Cfg also has the first statement of the sender's run, until the receiver has answered that statement. So the
+	// receiver can detect a stale copy before it adopts the configuration (R3.9).
 	Statement *Statement
 }
 
@@ -340,18 +352,20 @@ type Status struct {
 	Backoff    int // failures since the last commit; the limits double with each (R6)
 	Lease      Lease
 	Fitness    Fitness // of this node
-	// asks the members after startup whether they remember more than the directory has; does not vote or acknowledge
-	// yet (R3)
+	// CheckingDir is set during the startup check, in which the node asks the members whether they remember more than
+	// its directory has. During the check the node must not vote or acknowledge data (R3.7).
 	CheckingDir bool
 }
 
-// Lease is a leader's right to act as the only one. It is a value, so reading it never blocks. Each reader compares
-// it with the clock at the moment of use and never keeps the result (R21).
+// Lease is a leader's right to act as the only one. It is a value, so reading it never blocks. A process may be paused
+// at any moment. So each reader compares the lease with the clock at the moment of use, and never keeps the result
+// (R21).
 type Lease struct {
 	Valid bool // false: there is no lease, whatever the clock says
 	Term  Term
-	Start Instant // the quorum time: when the majority-th newest acknowledged heartbeat was sent
-	D     time.Duration
+	// Start is the quorum time: a majority has acknowledged a heartbeat that was sent then or later.
+	Start Instant
+	D     time.Duration // how long the lease lasts from Start
 }
 
 // Left returns how long the lease is still valid at now, or 0.

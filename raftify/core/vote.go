@@ -5,10 +5,19 @@ import (
 	"time"
 )
 
-// preCampaign starts a pre-vote (R4). It raises no term.
+// An election has four steps:
+//
+//  1. preCampaign asks the voters whether they would vote for this node.
+//  2. campaign raises the term and writes this node's own vote. ownVoteDurable then requests the others.
+//  3. stepVote grants a vote. The answer carries a report of the voter's data.
+//  4. countVotes makes the node the leader, and starts the takeover with the reports of its majority.
+
+// preCampaign starts a pre-vote: the node asks whether it could win, without raising any term. A node that is cut off
+// therefore stays in its term, and does not depose a working leader when it returns (R4).
 func (c *Core) preCampaign(now Instant) {
 	c.role = RolePreCandidate
-	c.yielded, c.preCampaignAt = false, now
+	c.yielded = false
+	c.preCampaignAt = now
 	if c.leader != "" {
 		c.leader = ""
 		c.event(Event{Kind: EventLeader})
@@ -25,7 +34,8 @@ func (c *Core) preCampaign(now Instant) {
 	c.preVoteRound(now)
 }
 
-// preVoteRound starts a new round of pre-votes. A round lasts MinElection, so answers may take that long.
+// preVoteRound starts a new round of pre-votes. It discards the old grants, because those voters may have a leader
+// again. A round lasts MinElection, so answers may take that long.
 func (c *Core) preVoteRound(now Instant) {
 	c.roundSeq++
 	c.roundStart = now
@@ -36,6 +46,8 @@ func (c *Core) preVoteRound(now Instant) {
 // sendPreVotes asks each voter that has not granted this round yet, this node included.
 func (c *Core) sendPreVotes(now Instant) {
 	c.resend = now
+	// This node is a voter like any other: while it is sticky, it must not count itself. The leader's lease may rest on
+	// its acknowledgement (R6).
 	if !c.sticky(now) {
 		c.grants[c.hs.ID] = true
 	}
@@ -60,6 +72,7 @@ func (c *Core) preVoteInterval(now Instant) time.Duration {
 	return c.timing.Heartbeat
 }
 
+// countGrants starts the real election once a majority has granted the pre-vote.
 func (c *Core) countGrants(now Instant) {
 	if len(c.grants) >= c.hs.Cfg.Majority() && c.yieldTimer.expired(now) {
 		c.campaign(now, 0)
@@ -70,37 +83,55 @@ func (c *Core) countGrants(now Instant) {
 // leader fails, two followers may time out at the same moment, grant each other's pre-votes, and split the votes. The
 // delay is short and happens once for each pre-candidacy, so it does no harm if the other node cannot win.
 func (c *Core) yieldToSmallerID(now Instant, other NodeID) {
-	if other > c.hs.ID || c.role == RolePreCandidate && c.yielded {
+	if other > c.hs.ID {
+		return
+	}
+	if c.role == RolePreCandidate && c.yielded {
 		return
 	}
 	c.yielded = c.role == RolePreCandidate
 	c.yieldTimer = timer{now, 2 * c.campaignTurn()}
 }
 
+// stepPreVote answers whether this node would vote for the sender in the next term. It changes neither the term nor the
+// vote, so it may grant pre-votes to several nodes. A refusal is answered too: the term in its header corrects a sender
+// that is behind (R2, R4).
 func (c *Core) stepPreVote(now Instant, m Message) error {
 	grant := false
 	switch {
 	case m.NextTerm <= c.hs.Term:
 		c.refused(m.From, "pre-vote for term %d", m.NextTerm)
 	case m.Cfg == nil || m.Cfg.Version.Compare(c.hs.Cfg.Version) < 0:
+		// The vote would be refused as well, see stepVote. The sender gets the newer configuration for its next
+		// attempt.
 		c.refused(m.From, "pre-vote with an older configuration")
 		c.sendTerm(m.From)
-	case c.sticky(now) && (m.From != c.leader || c.leader == ""):
+	case c.stickyAgainst(now, m.From):
 		c.refused(m.From, "pre-vote while %s", c.stickyReason())
 	case c.startupCheck.on:
 		c.refused(m.From, "pre-vote during the check of this directory")
 	default:
 		grant = true
 		c.yieldToSmallerID(now, m.From)
-		// Another node campaigns after the leader's exit. This one waits for it once, because a node that cannot win
-		// repeats its pre-votes.
-		wait := c.timing.Heartbeat + c.campaignStagger()*time.Duration(c.campaignOrder(""))
-		if c.leaderGone() && c.role == RoleFollower && c.timer.after != wait && c.fitness != Unable {
-			c.timer = timer{now, wait}
-		}
+		c.postponeCampaignAfterExit(now)
 	}
 	c.sendDurable(m.From, Message{Type: MsgPreVoteResp, NextTerm: m.NextTerm, Seq: m.Seq, OK: grant}, false)
 	return nil
+}
+
+// postponeCampaignAfterExit gives another node time to win, after this follower has granted it a pre-vote. When the
+// leader has exited, the voters' turns are only moments apart, so this node would otherwise campaign during the other
+// node's election.
+func (c *Core) postponeCampaignAfterExit(now Instant) {
+	if !c.leaderGone() || c.role != RoleFollower || c.fitness == Unable {
+		return
+	}
+	// A node that cannot win repeats its pre-votes for ever. So this node waits only once: if the timer has this
+	// duration already, it is not started again.
+	wait := c.timing.Heartbeat + c.campaignStagger()*time.Duration(c.campaignOrder(""))
+	if c.timer.after != wait {
+		c.timer = timer{now, wait}
+	}
 }
 
 // stickyReason explains for logs why this node is sticky.
@@ -114,23 +145,37 @@ func (c *Core) stickyReason() string {
 	return "sticky to leader " + string(c.leader)
 }
 
+// refused reports a refused pre-vote or vote to the driver's log.
 func (c *Core) refused(who NodeID, format string, args ...any) {
 	c.event(Event{Kind: EventVoteRefused, Peer: who, Detail: fmt.Sprintf(format, args...)})
 }
 
+// stepPreVoteResp counts a granted pre-vote.
 func (c *Core) stepPreVoteResp(now Instant, m Message) {
-	if c.role != RolePreCandidate || m.Seq != c.roundSeq || m.NextTerm != c.hs.Term+1 || !m.OK ||
-		!c.hs.Cfg.IsVoter(m.From) {
+	if c.role != RolePreCandidate || !m.OK {
+		return
+	}
+	// The answer belongs to an earlier round. Its sender may have a leader again.
+	if m.Seq != c.roundSeq || m.NextTerm != c.hs.Term+1 {
+		return
+	}
+	if !c.hs.Cfg.IsVoter(m.From) {
 		return
 	}
 	c.grants[m.From] = true
 	c.countGrants(now)
 }
 
-// campaign raises the term and votes for this node. The votes of others are requested when that is durable (R6).
-// transferOf is the term whose leader transfers leadership, or 0.
+// campaign raises the term and votes for this node. transferOf is the term whose leader has asked this node to
+// campaign, or 0.
+//
+// The other votes are requested only when the own vote is durable, see ownVoteDurable. Otherwise the node could crash,
+// forget its vote, and vote for another node in a term in which it has counted itself (R6).
 func (c *Core) campaign(now Instant, transferOf Term) {
-	if c.sticky(now) && (transferOf == 0 || transferOf != c.hs.Term) {
+	// A sticky node refuses its vote to everybody, itself included, because a lease may rest on it (R6). A transfer is
+	// the exception: the leader has given up its lease before it asked (R22).
+	isTransfer := transferOf != 0 && transferOf == c.hs.Term
+	if c.sticky(now) && !isTransfer {
 		return
 	}
 	c.setTerm(now, c.hs.Term+1, "campaigning")
@@ -138,14 +183,15 @@ func (c *Core) campaign(now Instant, transferOf Term) {
 	c.nextWrite.ownVote = c.hs.Term
 	c.role = RoleCandidate
 	c.transferOf = transferOf
-	c.candidacyLimit, c.voteRefused = c.randTimeout(), false
+	c.candidacyLimit = c.randTimeout()
+	c.voteRefused = false
 	c.candidacyTimer = timer{now, c.withBackoff(c.candidacyLimit)}
 	c.resend = now
 	c.event(Event{Kind: EventRole})
 	c.observe(now)
 }
 
-// ownVoteDurable requests votes once the candidate's own vote is durable.
+// ownVoteDurable counts the candidate's own vote, with its report, and requests the others. A single voter wins here.
 func (c *Core) ownVoteDurable(now Instant) {
 	if c.role != RoleCandidate || c.votes != nil {
 		return
@@ -156,6 +202,7 @@ func (c *Core) ownVoteDurable(now Instant) {
 	c.countVotes(now)
 }
 
+// requestVotes asks each voter whose vote is still missing.
 func (c *Core) requestVotes() {
 	cfg := c.hs.Cfg
 	for _, id := range cfg.Voters() {
@@ -165,20 +212,30 @@ func (c *Core) requestVotes() {
 	}
 }
 
-// stepVote answers a vote request (R5).
+// stepVote answers a vote request (R5). As in Raft, a node votes at most once in a term, and the vote is durable before
+// the answer leaves. Any two majorities share a voter, so a term has at most one leader.
+//
+// Unlike in Raft, the voter does not compare its data with the candidate's. It reports its data with the vote, and the
+// winner fetches what it lacks, see countVotes.
 func (c *Core) stepVote(now Instant, m Message) error {
 	if m.Cfg == nil {
 		return dropped("vote request without a configuration")
 	}
+	// This directory may be a stale copy, which has forgotten an earlier vote in this term (R3.7).
 	if c.startupCheck.on {
 		c.refused(m.From, "vote for term %d during the check of this directory", m.Term)
 		c.sendDurable(m.From, Message{Type: MsgVoteResp}, false)
 		return nil
 	}
-	// R5 (c). It is decided before the term rises, since that clears the leader.
-	transfer := m.TransferOf > 0 && m.TransferOf == c.hs.Term && m.Term == c.hs.Term+1
-	sticky := c.sticky(now) && (m.From != c.leader || c.leader == "") && !transfer
+
+	// Stickiness is judged before the term rises, because setTerm forgets the leader. It does not apply if the leader
+	// of this node's term has handed over to the sender: that leader has given up its lease (R22). The lease of a later
+	// leader is not affected, since the exception holds for this one term only.
+	isTransfer := m.TransferOf > 0 && m.TransferOf == c.hs.Term && m.Term == c.hs.Term+1
+	sticky := c.stickyAgainst(now, m.From) && !isTransfer
 	if m.Term > c.hs.Term && sticky {
+		// This node does not even adopt the higher term. Its next answer to the leader would carry that term, and
+		// depose a leader that works (R2).
 		c.refused(m.From, "vote for term %d while %s", m.Term, c.stickyReason())
 		c.sendDurable(m.From, Message{Type: MsgVoteResp}, false)
 		return nil
@@ -186,30 +243,29 @@ func (c *Core) stepVote(now Instant, m Message) error {
 	if m.Term > c.hs.Term {
 		c.setTerm(now, m.Term, "vote request of "+string(m.From))
 	}
-	// A vote that was given can be confirmed, sticky or not. If this node is sticky to a leader of the same term,
-	// that leader has won the term already and the sender cannot win it.
+
+	// A vote that was given is confirmed again, sticky or not, because the first answer may have been lost. If this
+	// node has become sticky to another leader of the same term since, that leader has won the term already and the
+	// sender cannot win it.
 	again := c.hs.Vote.Kind == VoteFor && c.hs.Vote.ID == m.From
 	free := c.hs.Vote.Kind == VoteNone
 	switch {
 	case m.Term < c.hs.Term:
 		c.refused(m.From, "vote for old term %d", m.Term)
 	case m.Cfg.Version.Compare(c.hs.Cfg.Version) < 0:
+		// This takes the place of Raft's comparison of logs. A candidate with an outdated configuration would count a
+		// majority of the wrong voters. A configuration is replaced only when a majority has it (R14), and that
+		// majority refuses such a candidate here.
 		c.refused(m.From, "vote with an older configuration")
 		c.sendTerm(m.From)
 	case sticky && free:
+		// Another message has raised the term before this request. The old leader's lease may still be valid.
 		c.refused(m.From, "vote for term %d while %s", m.Term, c.stickyReason())
 	case !again && !free:
 		c.refused(m.From, "vote for term %d was given to %v", m.Term, c.hs.Vote)
 	default:
 		if !again {
-			c.setVote(Vote{Kind: VoteFor, ID: m.From})
-			c.resetTimer(now)
-			if c.role == RolePreCandidate { // it yields to the node that it voted for
-				c.clearRole()
-				c.role = c.idleRole()
-			}
-			c.event(Event{Kind: EventVoteGranted, Peer: m.From})
-			c.observe(now)
+			c.grantVote(now, m.From)
 		}
 		c.sendDurable(m.From, Message{Type: MsgVoteResp, OK: true}, true)
 		return nil
@@ -218,14 +274,33 @@ func (c *Core) stepVote(now Instant, m Message) error {
 	return nil
 }
 
+// grantVote gives the vote of this term to a candidate. This node also starts a new election timeout and ends its own
+// pre-vote, so that it does not interrupt the node that it has voted for.
+func (c *Core) grantVote(now Instant, candidate NodeID) {
+	c.setVote(Vote{Kind: VoteFor, ID: candidate})
+	c.resetTimer(now)
+	if c.role == RolePreCandidate {
+		c.clearRole()
+		c.role = c.idleRole()
+	}
+	c.event(Event{Kind: EventVoteGranted, Peer: candidate})
+	c.observe(now)
+}
+
+// stepVoteResp records a vote of the current term. A winner still collects votes during its takeover, because it may
+// need another majority, see CmdMoreVotes.
 func (c *Core) stepVoteResp(now Instant, m Message) {
-	if c.role != RoleCandidate && !c.takingOver || c.votes == nil || !c.hs.Cfg.IsVoter(m.From) {
+	if c.role != RoleCandidate && !c.takingOver {
+		return
+	}
+	// No vote counts before the own one is durable, and only the votes of this node's own configuration count (R6).
+	if c.votes == nil || !c.hs.Cfg.IsVoter(m.From) {
 		return
 	}
 	if !m.OK {
-		// The voter has given its vote of this term to another node. The doubled limit is meant for slow voters, not
-		// for a split vote: otherwise the only node that reaches a majority could wait half a minute in a term that
-		// it cannot win (I14).
+		// Usually the voter has given its vote of this term to another node. The doubled limit of a candidacy is meant
+		// for slow voters, not for a split vote, so tickCandidate now uses the plain limit. Otherwise the only node
+		// that reaches a majority could wait half a minute in a term that it cannot win (I14).
 		c.voteRefused = true
 		return
 	}
@@ -248,6 +323,7 @@ func (c *Core) reportLateVotes(now Instant) {
 	}
 }
 
+// reports returns the reports of all votes so far, sorted by voter.
 func (c *Core) reports() []Report {
 	out := make([]Report, 0, len(c.votes))
 	for _, id := range sortedKeys(c.votes) {
@@ -256,20 +332,36 @@ func (c *Core) reports() []Report {
 	return out
 }
 
+// countVotes makes this node the leader once a majority has voted for it, and starts the takeover (R6).
+//
+// The voters did not compare data, so the winner may lack committed data. But all that an earlier leader could commit
+// is on a majority, and so on at least one of these voters. They wrote their reports after they had moved to this term,
+// when they could no longer acknowledge anything to an earlier leader. So the best report covers all of it. The
+// takeover adopts that data:
+//
+//  1. Hook.Elected passes the reports to the application, which fetches the best data.
+//  2. The application queues the write of that data, and sends CmdTakeoverWriting. The core labels its configuration
+//     with the new term.
+//  3. Hook.TakeoverDurable reports that the label is durable.
+//  4. The application sends CmdTakeoverDone. Only then does the node act as the leader.
 func (c *Core) countVotes(now Instant) {
 	if len(c.votes) < c.hs.Cfg.Majority() {
 		return
 	}
-	votes, reports := c.votes, c.reports()
+	votes := c.votes
+	reports := c.reports()
 	c.clearRole()
 	c.role = RoleLeader
 	c.leader = c.hs.ID
 	c.takingOver = true
-	c.votes, c.votesReported = votes, len(votes)
-	c.electedAt, c.progressAt = now, now
+	c.votes = votes
+	c.votesReported = len(votes)
+	c.electedAt = now
+	c.progressAt = now
 	c.acks = map[NodeID]ackState{}
 	c.event(Event{Kind: EventElected})
 	c.observe(now)
 	c.hook.Elected(now, c.hs.Term, reports)
+	// Heartbeats begin before the takeover is done. It may take long, and the voters must not time out meanwhile.
 	c.broadcastHB(now)
 }
