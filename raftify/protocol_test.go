@@ -14,7 +14,7 @@ import (
 const repository = ".."
 
 var (
-	ruleStart  = regexp.MustCompile(`(?m)^(?:\*\*([RTUBFK]\d+) |- \*\*(I\d+)\*\* )`)
+	ruleStart  = regexp.MustCompile(`(?m)^(?:\*\*([RTUBFK]\d+(?:\.\d+)?) |- \*\*(I\d+)\*\* )`)
 	codeName   = regexp.MustCompile("`([^`\\s]+)`")
 	funcInFile = regexp.MustCompile(`(?m)^func (?:\((?:\w+ )?\*?(\w+)(?:\[[^\]]*\])?\) )?(\w+)[\[(]`)
 )
@@ -63,7 +63,7 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 }
 
 // TestProtocolNamesExist checks that each rule and invariant of the protocol documents names its code and tests, and
-// that these exist.
+// that these exist. A rule may consist of parts, such as R3.1 and R3.2. Then each part names its own.
 func TestProtocolNamesExist(t *testing.T) {
 	var text []byte
 	for _, directory := range []string{
@@ -90,12 +90,18 @@ func TestProtocolNamesExist(t *testing.T) {
 	for _, letter := range "RTUBFKI" {
 		for n := 1; n == 1 || numbers[fmt.Sprintf("%c%d", letter, n)]; n++ {
 			inSequence++
+			for part := 1; numbers[fmt.Sprintf("%c%d.%d", letter, n, part)]; part++ {
+				inSequence++
+			}
 		}
 	}
 	if inSequence != len(starts) {
 		t.Errorf("a number is missing or used twice: %d titles, %d in sequence", len(starts), inSequence)
 	}
 	for _, at := range starts {
+		if at[2] >= 0 && numbers[string(text[at[2]:at[3]])+".1"] { // the introduction of a rule with parts
+			continue
+		}
 		part, _, _ := strings.Cut(string(text[at[0]:]), "\n\n")
 		labels := []string{"*Code:*", "*Tests:*", "*Mutation:*"}
 		if at[4] >= 0 { // an invariant
