@@ -100,6 +100,95 @@ type Command struct {
 	Reason  string
 }
 
+// Process carries out commands that the hook has queued outside of a call by the core.
+func (c *Core) Process(now Instant) {
+	c.campaignIfDue(now)
+	c.runCommands(now)
+}
+
+// runCommands carries out the hook's commands and everything that may have become possible by them.
+func (c *Core) runCommands(now Instant) {
+	c.runHookCommands(now)
+	if c.role == RoleLeader && c.transfer != nil {
+		c.pushTransfer(now)
+	}
+	c.advanceRegister(now)
+}
+
+// runHookCommands carries out the hook's commands. A command may call the hook, which may queue further ones. The
+// number of passes is limited, so that a faulty hook cannot block the caller for ever.
+func (c *Core) runHookCommands(now Instant) {
+	for range 64 {
+		cmds := c.hook.Commands()
+		if len(cmds) == 0 {
+			break
+		}
+		for _, cmd := range cmds {
+			c.command(now, cmd)
+		}
+	}
+}
+
+func (c *Core) command(now Instant, cmd Command) {
+	if c.hs.Stale {
+		return
+	}
+	// The hook may have queued the command in a leadership that has ended since. Such a command must not affect a later
+	// one.
+	mine := c.role == RoleLeader && cmd.Term == c.hs.Term
+	switch cmd.Kind {
+	case CmdTakeoverWriting:
+		if mine && c.takingOver {
+			// The winner labels its configuration with its own term. An earlier leader may have left a configuration
+			// with a higher Ver on a few nodes. With the new label this one is greater, and replaces it (R6).
+			cfg := c.hs.Cfg
+			cfg.Version.CTerm = c.hs.Term
+			c.hs.Cfg = cfg
+			c.dirty = true
+			c.wantsMoreVotes = false
+			c.nextWrite.takeover = c.hs.Term
+		}
+	case CmdTakeoverDone:
+		if mine && c.takingOver {
+			// From here on the node acts as the leader: it may have a lease, and may change the configuration.
+			invariant(c.durableCfg.Version.CTerm == c.hs.Term,
+				"R6: takeover of term %d done before its configuration %+v was durable",
+				c.hs.Term, c.durableCfg.Version)
+			c.takingOver = false
+			c.wantsMoreVotes = false
+			c.votesReported = 0
+			c.votes = nil
+			c.mem.since = c.hs.Cfg.Version
+			c.event(Event{Kind: EventLeading})
+			c.event(Event{Kind: EventConfig, Cfg: c.hs.Cfg.Version})
+			// The followers need the result of the takeover before they can acknowledge anything, so the heartbeat
+			// leaves at once.
+			c.broadcastHB(now)
+			c.observe(now)
+		}
+	case CmdProgress:
+		if mine {
+			c.progressAt = now
+		}
+	case CmdMoreVotes:
+		if mine && c.takingOver {
+			c.wantsMoreVotes = true
+			c.resend = now
+			c.requestVotes()
+			c.reportLateVotes(now)
+		}
+	case CmdCommitted:
+		c.failures = 0
+	case CmdStepDown:
+		if mine {
+			c.failures++
+			c.stepDown(now, cmd.Reason, cmd.StayOut)
+		}
+	case CmdObserveTerm:
+		c.observeTerm(now, cmd.Term)
+	}
+}
+
 // BasicHook is the Hook of a node without replicated data: its takeover is done as soon as the hard state is durable.
 // Embed it and override the methods that you need. For attachments on votes, override Report, which returns this
 // node's attachment, and Elected, which passes those of the majority to the winner. End your Elected with
