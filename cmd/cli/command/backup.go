@@ -22,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -97,7 +98,7 @@ type backupResult struct {
 
 func (j *backupJob) run(cmd *cobra.Command) (err error) {
 	ctx, p := cmd.Context(), j.admin.program
-	if j.files, j.node, err = p.openRecovery(j.admin.config); err != nil {
+	if j.files, j.node, err = p.openRecovery(j.admin.ConfigFile); err != nil {
 		return err
 	}
 	c := j.files.Config
@@ -105,9 +106,9 @@ func (j *backupJob) run(cmd *cobra.Command) (err error) {
 	case c.Replica():
 		return fmt.Errorf("%s is a replica and has no processor key: back up a processor", c.ID)
 	case c.Backup.To == "" || c.Backup.Recipient == "":
-		return fmt.Errorf("%s must have backup.to and backup.recipient: see BACKUP.md", j.admin.config)
+		return fmt.Errorf("%s must have backup.to and backup.recipient: see BACKUP.md", j.admin.ConfigFile)
 	case settings.IsBucketURL(c.Backup.To):
-		if j.store, err = j.bucket.open(cmd, c.Backup.To, j.admin.config); err != nil {
+		if j.store, err = j.bucket.open(cmd, c.Backup.To, j.admin.ConfigFile); err != nil {
 			return err
 		}
 	default:
@@ -141,7 +142,8 @@ func (j *backupJob) writeWhenCurrent(ctx context.Context) (backupResult, error) 
 		case len(ranges) > 1 && (errors.Is(err, blockstore.ErrPruned) || errors.Is(err, chain.ErrNoCode)),
 			ranges[0].From > 0 && err != nil && !errors.Is(err, errNotCurrent): // the pruning may overtake that export
 			ranges = ranges[1:]
-		case !errors.Is(err, errNotCurrent) || time.Since(j.start) > j.admin.timeout || !wait.Sleep(ctx, waitEvery):
+		case !errors.Is(err, errNotCurrent) || time.Since(j.start) > j.admin.Timeout ||
+			!wait.Sleep(ctx, operator.PollInterval):
 			return res, err
 		}
 	}
@@ -152,7 +154,7 @@ func (j *backupJob) askCluster(ctx context.Context) error {
 	if j.version > 0 {
 		return nil
 	}
-	view, err := j.admin.clusterStatus(ctx)
+	view, err := j.admin.ClusterStatus(ctx)
 	if err != nil {
 		return err
 	}
@@ -212,13 +214,14 @@ func (j *backupJob) manifest(ctx context.Context, height block.Height) (m *backu
 		return nil, fmt.Errorf("%w: it has block %d of %d", errNotCurrent, height, j.height)
 	}
 	var keys api.Keys
-	if err := j.admin.call(ctx, http.MethodGet, "/keys", nil, &keys); err != nil {
+	if err := j.admin.Call(ctx, http.MethodGet, "/keys", nil, &keys); err != nil {
 		return nil, err
 	}
 	signers := j.node.Signers
 	signers.Rotations = keys.Rotations()
 	signer, _ := signers.Find(signers.At(height))
-	if j.node.Keys, err = keyring.Open(nodeConfig(j.files).KeyRing()); err != nil { // the node may have added a key
+	// The node may have added a key since the start.
+	if j.node.Keys, err = keyring.Open(operator.NodeConfig(j.files).KeyRing()); err != nil {
 		return nil, err
 	}
 	key := j.node.Keys.Key(signer.PublicKey)

@@ -1,17 +1,13 @@
 package command
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net/http"
 	"os"
-	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -20,10 +16,11 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
-	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/datadir"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
@@ -54,23 +51,25 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 			if err := spareKeyFile(out); err != nil {
 				return fmt.Errorf("--out: %w", err)
 			}
-			dir, g, err := directory.open()
+			dir, err := directory.open()
 			if err != nil {
 				return err
 			}
-			if err := p.warnUnsignedIn(cmd, dir); err != nil {
+			tail, err := dir.Tail(cmd.Context())
+			if err != nil {
 				return err
 			}
+			p.warnOfTail(cmd, tail)
 			var s archive.Summary
 			if settings.IsBucketURL(out) {
 				objects, err := bucket.open(cmd, out, directory.config)
 				if err != nil {
 					return err
 				}
-				if s, err = p.exportSet(cmd.Context(), objects, bucket.log(cmd), dir, g, r); err != nil {
+				if s, err = exportSet(cmd.Context(), objects, bucket.log(cmd), dir, r); err != nil {
 					return fmt.Errorf("%s: %w", out, err)
 				}
-			} else if s, err = p.exportTo(cmd.Context(), out, dir, g, r); err != nil {
+			} else if s, err = dir.ExportFile(cmd.Context(), out, r); err != nil {
 				return err
 			}
 			return printTransfer(cmd, "exported", out, &s, nil, asJSON)
@@ -87,167 +86,31 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-// exportTo writes to a temporary file and renames it when it is complete and synced.
-func (p *Program) exportTo(ctx context.Context, out, dataDir string, g *chain.Genesis,
-	r archive.Range,
-) (s archive.Summary, err error) {
-	if out, err = regularTarget(out); err != nil {
-		return s, fmt.Errorf("--out: %w", err)
-	}
-	f, err := os.CreateTemp(filepath.Dir(out), filepath.Base(out)+".*.part")
-	if err != nil {
-		return s, fmt.Errorf("--out: %w", err)
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(f.Name()))
-		}
-	}()
-	s, err = p.export(ctx, f, dataDir, g, r)
-	if err == nil {
-		err = checkReplaceable(out, f)
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return s, err
-	}
-	return s, os.Rename(f.Name(), out)
-}
-
-// regularTarget returns the file that a rename has to replace, so that neither a link nor a device is replaced.
-func regularTarget(path string) (string, error) {
-	if _, err := os.Lstat(path); errors.Is(err, os.ErrNotExist) {
-		return path, nil
-	}
-	info, err := os.Stat(path)
-	if err != nil {
-		return "", err
-	}
-	if !info.Mode().IsRegular() {
-		return "", fmt.Errorf("%s is not a regular file", path)
-	}
-	return filepath.EvalSymlinks(path)
-}
-
-// checkReplaceable returns an error if the file out has anything that the new archive lacks.
-func checkReplaceable(out string, newer io.ReaderAt) error {
-	if info, err := os.Stat(out); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
-		return nil
-	}
-	older, err := os.Open(out)
-	if err != nil {
-		return fmt.Errorf("--out: %w", err)
-	}
-	defer older.Close() //nolint:errcheck // only read from
-	if err := archive.Continues(io.NewSectionReader(newer, 0, math.MaxInt64), older); err != nil {
-		return fmt.Errorf("%s is not replaced: %w; keep it, and give --out another name", out, err)
-	}
-	return nil
-}
-
-// checkStopped returns blockstore.ErrInUse if a node serves the admin socket of a data directory. The lock does not
-// show that node if its file was deleted.
-func checkStopped(ctx context.Context, dataDir string) error {
-	if conn, err := admin.Dial(ctx, dataDir); err == nil {
-		return errors.Join(blockstore.ErrInUse, conn.Close())
-	}
-	return nil
-}
-
-// openStopped is blockstore.OpenReader after checkStopped.
-func openStopped(ctx context.Context, dataDir string) (*blockstore.Reader, error) {
-	if err := checkStopped(ctx, dataDir); err != nil {
-		return nil, err
-	}
-	return blockstore.OpenReader(nil, dataDir)
-}
-
-// export writes an archive of a data directory. If the directory is in use, the running node writes the archive.
-func (p *Program) export(ctx context.Context, f *os.File, dataDir string, g *chain.Genesis,
-	r archive.Range,
-) (s archive.Summary, err error) {
-	reader, err := openStopped(ctx, dataDir)
-	if errors.Is(err, blockstore.ErrInUse) {
-		return exportRunning(ctx, f, dataDir, r)
-	}
-	if err != nil {
-		return s, err
-	}
-	defer func() { err = errors.Join(err, reader.Close()) }()
-	if _, err := p.storedGenesis(reader, g); err != nil {
-		return s, fmt.Errorf("%s: %w", dataDir, err)
-	}
-	buf := bufio.NewWriterSize(f, 1<<20)
-	if s, err = archive.Export(ctx, buf, reader, dirSigners(reader, g), r); err != nil {
-		return s, err
-	}
-	return s, buf.Flush()
-}
-
-// dirSigners returns the processor keys of a data directory. Damage that hides one shows when its blocks are verified.
-func dirSigners(r *blockstore.Reader, g *chain.Genesis) block.Signers {
-	signers, _ := archive.StoredSigners(r, g.Signers(), r.Committed().Height)
-	return signers
-}
-
 // runningGenesis asks the node that uses a data directory for the hash of block 0.
 func runningGenesis(ctx context.Context, dataDir string) (block.Hash, error) {
-	status, err := runningStatus(ctx, dataDir)
+	status, err := admin.Status(ctx, dataDir)
 	if err == nil && status.Genesis.IsZero() {
 		err = errors.New("the running node has an older program: restart it")
 	}
 	return status.Genesis, err
 }
 
-// exportRunning requests an archive from a running node. It reads the archive like an import, to detect that it is
-// incomplete.
-func exportRunning(ctx context.Context, f *os.File, dataDir string, r archive.Range) (archive.Summary, error) {
-	body, err := admin.Export(ctx, dataDir, uint64(r.From), uint64(r.To), r.State)
-	if err != nil {
-		return archive.Summary{}, err
-	}
-	defer body.Close() //nolint:errcheck // only read from
-	a, err := archive.NewReader(bufio.NewReaderSize(io.TeeReader(body, f), 1<<20))
-	if err != nil {
-		return archive.Summary{}, err
-	}
-	defer a.Close()
-	s := archive.Summary{Header: a.Header()}
-	for {
-		e, err := a.Next()
-		switch {
-		case errors.Is(err, io.EOF):
-			s.Bytes, err = f.Seek(0, io.SeekCurrent)
-			return s, err
-		case err != nil:
-			return s, fmt.Errorf("the node stopped sending (see its log): %w", err)
-		case e.Block == nil:
-			s.Nodes++
-		default:
-			s.Blocks++
-			s.Transactions += uint64(len(e.Block.Txs))
-		}
-	}
-}
-
 // exportSet adds the missing blocks of a data directory to an object store. If the directory is in use, it gets them
 // from the running node.
-func (p *Program) exportSet(
-	ctx context.Context, objects archive.Objects, log zerolog.Logger, dataDir string, g *chain.Genesis, r archive.Range,
+func exportSet(
+	ctx context.Context, objects archive.Objects, log zerolog.Logger, dir datadir.Dir, r archive.Range,
 ) (s archive.Summary, err error) {
-	signers, open := g.Signers(), openRunning(dataDir)
+	signers, open := dir.Genesis.Signers(), openRunning(dir.Path)
 	var hash block.Hash
-	reader, err := openStopped(ctx, dataDir)
+	reader, err := dir.OpenStopped(ctx)
 	switch {
 	case errors.Is(err, blockstore.ErrInUse):
-		if hash, err = p.genesisHash(g); errors.Is(err, chain.ErrNoCode) {
-			hash, err = runningGenesis(ctx, dataDir)
+		if hash, err = dir.Binary.GenesisHash(dir.Genesis); errors.Is(err, chain.ErrNoCode) {
+			hash, err = runningGenesis(ctx, dir.Path)
 		}
 		var keys api.Keys
 		if err == nil {
-			err = askAdmin(ctx, "the node", dataDir, http.MethodGet, "/keys", nil, into("the node", &keys))
+			err = admin.Call(ctx, "the node", dir.Path, http.MethodGet, "/keys", nil, &keys)
 		}
 		if err == nil {
 			signers, err = signers.Merge(hash, keys.Rotations())
@@ -256,12 +119,12 @@ func (p *Program) exportSet(
 		return s, err
 	default:
 		defer func() { err = errors.Join(err, reader.Close()) }()
-		hash, err = p.storedGenesis(reader, g)
-		signers = dirSigners(reader, g)
+		hash, err = dir.StoredGenesis(reader)
+		signers = dir.Signers(reader)
 		open = archive.Pipe(reader, signers)
 	}
 	if err != nil {
-		return s, fmt.Errorf("%s: %w", dataDir, err)
+		return s, fmt.Errorf("%s: %w", dir.Path, err)
 	}
 	return archive.NewSet(objects, hash, log).Export(ctx, open, signers, r)
 }
@@ -321,7 +184,7 @@ func (f *bucketFlags) log(cmd *cobra.Command) zerolog.Logger {
 func (f *bucketFlags) open(cmd *cobra.Command, url, configFile string) (archive.Objects, error) {
 	stores := modulesWith[ObjectStore](f.program)
 	if len(stores) == 0 {
-		return nil, missingModule(url, "s3")
+		return nil, operator.MissingModule(url, "s3")
 	}
 	var cfg *config.Config
 	if configFile != "" {
@@ -341,37 +204,4 @@ func (f *bucketFlags) open(cmd *cobra.Command, url, configFile string) (archive.
 		return nil, fmt.Errorf("object store: %w", err)
 	}
 	return b, nil
-}
-
-// transferResult is the JSON output of `block export` and `block import`.
-type transferResult struct {
-	File         string       `json:"file"`
-	ChainID      string       `json:"chain_id"`
-	From         block.Height `json:"from"`
-	To           block.Height `json:"to"`
-	Blocks       uint64       `json:"blocks"`
-	Transactions uint64       `json:"transactions"`
-	StateNodes   uint64       `json:"state_nodes"`
-	Bytes        int64        `json:"bytes,omitempty"`
-	Damaged      []string     `json:"damaged,omitempty"`
-}
-
-// printTransfer prints what an export or an import has done. damaged are the objects that an import has skipped.
-func printTransfer(cmd *cobra.Command, what, file string, s *archive.Summary, damaged []string, asJSON bool) error {
-	result := transferResult{
-		File: file, ChainID: s.ChainID, From: s.From, To: s.To, Blocks: s.Blocks, Transactions: s.Transactions,
-		StateNodes: s.Nodes, Bytes: s.Bytes, Damaged: damaged,
-	}
-	if s.Blocks == 0 && settings.IsBucketURL(file) {
-		return output.Result(cmd, asJSON, result, "%s: nothing new\n", file)
-	}
-	state := ""
-	if s.Nodes > 0 {
-		state = fmt.Sprintf(", the state of block %d", s.From)
-	}
-	if len(damaged) > 0 {
-		state += ", without damaged objects: " + strings.Join(damaged, ", ")
-	}
-	return output.Result(cmd, asJSON, result, "%s: %s blocks %d to %d of %s, %d transactions%s\n", file, what, s.From,
-		s.To, s.ChainID, s.Transactions, state)
 }

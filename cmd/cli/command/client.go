@@ -59,7 +59,7 @@ func newClientTypeScriptCmd(p *Program) *cobra.Command {
 
 // clientTrust returns the trust of a genesis file and of --genesis-hash, nil without a file.
 func (p *Program) clientTrust(genesis, hash string) (*schema.Trust, error) {
-	g, err := p.openGenesis(genesis, "")
+	g, err := p.OpenGenesis(genesis, "")
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("--genesis: %w", err)
@@ -68,9 +68,9 @@ func (p *Program) clientTrust(genesis, hash string) (*schema.Trust, error) {
 	case g == nil:
 		return nil, nil
 	}
-	zero, err := p.givenGenesis(g, hash)
+	zero, err := p.GivenGenesis(g, hash)
 	if err == nil && zero.IsZero() {
-		zero, err = p.genesisHash(g)
+		zero, err = p.GenesisHash(g)
 	}
 	return schema.NewTrust(g, zero), err
 }

@@ -8,11 +8,24 @@
 //
 // # Commands
 //
-// Each command has one constructor (newRunCmd in run.go), in the file of its subject. apiclient.go has the flags
-// and the clients for a node's API and admin socket. The commands only parse flags and print results; the work is done
-// by package config (files), node (a running node), node/client (the API) and node/admin/archive (exports).
+// Each command has one constructor, in the file with its name: newStatusCmd in status.go. The commands of a group share
+// the group's file, and larger ones have their own: `block export` is in blockexport.go. root.go has the tree of all
+// commands. flags.go and flagsapi.go have the flags that several commands share, and files.go their small files.
 //
-// `baton run` consists of two processes, a supervisor and the node: see cmd/internal/supervise.
+// A command parses its flags, calls a procedure or sends one request, and prints the result. The procedures are in
+// these packages, which never print:
+//
+//	node/admin/operator  members, bootstrap, reinit, status, history, upgrades, processor keys, config checks, proofs
+//	node/admin/datadir   verification, export and import of a data directory
+//	node/admin/doctor    the tests of machines and network
+//	node/admin/host      users, owners of files, and the sandbox of the systemd unit
+//	node/admin/reload    what a changed config does to a running node
+//	config               the files of new clusters and nodes, and key files
+//	node/client          transactions and reads through the API
+//
+// There are two exceptions. The commands backup, restore, recover and `member rekey`, and exports to an object store,
+// have their steps in this package. And `baton run` (run*.go) is the node's process itself: it sets up the log, the
+// signals and the garbage collector, and reports to the supervisor (cmd/internal/supervise).
 //
 // # Output
 //

@@ -1,62 +1,12 @@
 package command
 
 import (
-	"cmp"
-	"context"
-	"errors"
-	"fmt"
-	"math"
-	"net"
-	"os"
-	"slices"
-	"strconv"
-	"time"
-
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
-	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/admin/doctor"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/raftify/driver"
 )
-
-const (
-	// slowFsync is the median above which a disk sets the latency of every transaction.
-	slowFsync = 50 * time.Millisecond
-	// The election timeout should be at least so many round trips, and so many fsyncs.
-	timeoutRoundTrips = 10
-	timeoutFsyncs     = 5
-	// A clock is a warning from looseClock on. From wrongClock on its node raises an alarm.
-	looseClock = time.Second
-	wrongClock = 5 * time.Second
-)
-
-// finding is one result of `doctor`.
-type finding struct {
-	Level   api.Level `json:"level"`
-	Subject string    `json:"subject"`
-	Text    string    `json:"text"`
-}
-
-// diagnosis is the output of `doctor`.
-type diagnosis struct {
-	Level    api.Level `json:"level"` // the worst one
-	Findings []finding `json:"findings"`
-	// Performance is the recommended raftify.performance, 0 if no round trip was measured.
-	Performance int `json:"performance"`
-
-	rtt, fsync time.Duration // the worst ones
-}
-
-func (d *diagnosis) add(level api.Level, subject, format string, args ...any) {
-	d.Findings = append(d.Findings, finding{level, subject, fmt.Sprintf(format, args...)})
-	if d.Level == "" || level.ExitStatus() > d.Level.ExitStatus() {
-		d.Level = level
-	}
-}
 
 func newDoctorCmd(p *Program) *cobra.Command {
 	var (
@@ -71,18 +21,11 @@ func newDoctorCmd(p *Program) *cobra.Command {
 			"raftify.performance.\n\n" +
 			"The exit status is 0 if all is well, 1 after a warning, and 2 after a failed test.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			files, err := p.openNode(admin.config)
+			d, err := doctor.Examine(cmd.Context(), &admin.Node, as)
 			if err != nil {
 				return err
 			}
-			var d diagnosis
-			d.checkFiles(cmd.Context(), p, admin.config, files.Config, as)
-			if files.Config.Replica() {
-				d.checkOwnDisk(files.Config)
-			} else {
-				d.checkCluster(cmd.Context(), &admin, files)
-			}
-			if err := output.Result(cmd, admin.asJSON, d, "%s", p.withName(d.String())); err != nil {
+			if err := output.Result(cmd, admin.asJSON, d, "%s", p.withName(diagnosisText(d))); err != nil {
 				return err
 			}
 			return exitWith(d.Level)
@@ -93,163 +36,12 @@ func newDoctorCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-func addUser(cmd *cobra.Command, name *string) {
-	cmd.Flags().StringVar(name, "user", "", "the user who runs the node (default: that of its systemd unit, or you)")
-}
-
-// String returns the findings as a table.
-func (d *diagnosis) String() string {
+// diagnosisText returns the findings as a table.
+func diagnosisText(d *doctor.Diagnosis) string {
 	marks := map[api.Level]string{api.LevelOK: "ok", api.LevelWarning: "WARN", api.LevelCritical: "FAIL"}
 	var rows [][]string
 	for _, f := range d.Findings {
 		rows = append(rows, []string{marks[f.Level], f.Subject, f.Text})
 	}
 	return table(rows)
-}
-
-func (d *diagnosis) checkFiles(ctx context.Context, p *Program, file string, c *config.Config, name string) {
-	const subject = "permissions"
-	if as, err := p.checkAccess(ctx, file, c, name); err != nil {
-		d.add(api.LevelCritical, subject, "%s", oneLine(err))
-	} else {
-		d.add(api.LevelOK, subject, "%s can read the files and write to the directories; the keys are private",
-			cmp.Or(as, "this user"))
-	}
-	for _, path := range []string{file, c.Paths().Genesis, c.Paths().DataDir} {
-		if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o002 != 0 {
-			d.add(api.LevelWarning, subject, "every user may change %s: run chmod o-w", path)
-		}
-	}
-}
-
-func (d *diagnosis) checkOwnDisk(c *config.Config) {
-	var own api.Checkup
-	health.MeasureFsync(blockstore.Disk(), existingDir(c.Paths().DataDir), &own)
-	d.addDisk(c.ID, &own)
-}
-
-// checkOwnPorts tests that a node that does not run could listen.
-func (d *diagnosis) checkOwnPorts(ctx context.Context, files *config.Node) {
-	c, hosts := files.Config, nodeConfig(files).Peer.Hosts()
-	var errs []error
-	gossip := net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort))
-	for _, addr := range []string{gossip, c.Peer.Listen, c.API.Listen} {
-		l, err := hosts.Listen(ctx, new(net.ListenConfig), addr)
-		if err == nil {
-			err = l.Close()
-		}
-		errs = append(errs, err)
-	}
-	if err := errors.Join(errs...); err != nil {
-		d.add(api.LevelCritical, c.ID, "cannot listen: %s", oneLine(err))
-	} else {
-		d.add(api.LevelWarning, c.ID, "does not run, and its ports are free: start it to test the ways to it")
-	}
-}
-
-func (d *diagnosis) checkCluster(ctx context.Context, admin *adminFlags, files *config.Node) {
-	answers, err := inspect[api.Checkup](ctx, admin, api.TopicCheckup)
-	if err != nil {
-		d.add(api.LevelCritical, files.Config.ID, "%s", oneLine(err))
-		return
-	}
-	stopped := ""
-	if slices.ContainsFunc(answers, func(a answerOf[api.Checkup]) bool { return a.Error == node.NotRunning }) {
-		stopped = files.Config.ID
-		d.checkOwnPorts(ctx, files)
-		d.checkOwnDisk(files.Config)
-	}
-	timeouts := map[int64]bool{}
-	for _, a := range answers {
-		switch {
-		case a.ID == stopped:
-		case a.Value == nil:
-			d.add(api.LevelCritical, a.ID, "no answer at %s: %s", a.Addr, a.Error)
-		default:
-			d.addDisk(a.ID, a.Value)
-			d.addClock(a.ID, a.Value)
-			for _, path := range a.Value.Paths {
-				if path.To != stopped {
-					d.addPath(a.ID, path)
-				}
-			}
-			timeouts[a.Value.ElectionTimeoutMs] = true
-		}
-	}
-	if len(timeouts) > 1 {
-		d.add(api.LevelWarning, "timing", "the nodes have different election timeouts: see `baton config check`")
-	}
-	d.recommend(files.Config.RaftTiming().MinElection, files.Config.Raftify.Performance)
-}
-
-func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
-
-func (d *diagnosis) addDisk(id string, c *api.Checkup) {
-	median := micros(c.FsyncMicros)
-	d.fsync = max(d.fsync, median)
-	text := fmt.Sprintf("fsync takes %s, at worst %s", health.Length(median), health.Length(micros(c.WorstFsyncMicros)))
-	switch {
-	case c.FsyncError != "":
-		d.add(api.LevelCritical, id+" disk", "%s", c.FsyncError)
-	case median > slowFsync:
-		d.add(api.LevelWarning, id+" disk", "%s: every transaction waits for that, so use an SSD", text)
-	default:
-		d.add(api.LevelOK, id+" disk", "%s", text)
-	}
-}
-
-func (d *diagnosis) addClock(id string, c *api.Checkup) {
-	if c.ClockOffsetMs == nil {
-		d.add(api.LevelWarning, id+" clock", "not compared: no majority of the voters answers this node")
-		return
-	}
-	offset := (time.Duration(*c.ClockOffsetMs) * time.Millisecond).Abs()
-	level, advice := api.LevelOK, ""
-	if offset > looseClock {
-		level, advice = api.LevelWarning, ": check `timedatectl`"
-	}
-	if offset > wrongClock {
-		level = api.LevelCritical
-	}
-	d.add(level, id+" clock", "%s from the cluster's time%s", health.Length(offset), advice)
-}
-
-func (d *diagnosis) addPath(from string, p api.Path) {
-	subject, found := from+" -> "+p.To, len(d.Findings)
-	d.rtt = max(d.rtt, micros(p.RTTMicros))
-	if p.GossipError != "" && p.PeerError != "" && !p.DatagramsBack {
-		d.add(api.LevelCritical, subject, "nothing passes: %s", p.GossipError)
-		return
-	}
-	if p.GossipError != "" {
-		d.add(api.LevelCritical, subject, "TCP to the gossip port fails: %s", p.GossipError)
-	} else if !p.Large {
-		d.add(api.LevelCritical, subject, "small packets to %s pass, but large ones do not: an MTU is wrong", p.Addr)
-	}
-	if p.PeerError != "" {
-		d.add(api.LevelCritical, subject, "TCP to the peer port fails: %s", p.PeerError)
-	}
-	if len(d.Findings) == found {
-		d.add(api.LevelOK, subject, "round trip %s; TCP to both ports and large packets pass",
-			health.Length(micros(p.RTTMicros)))
-	}
-	if !p.DatagramsBack {
-		d.add(api.LevelCritical, p.To+" -> "+from, "UDP from %s to the gossip port does not arrive", p.Addr)
-	}
-}
-
-// recommend compares the election timeout of the config with the measurements.
-func (d *diagnosis) recommend(timeout time.Duration, performance int) {
-	if d.rtt == 0 {
-		return
-	}
-	needed := max(timeoutRoundTrips*d.rtt, timeoutFsyncs*d.fsync)
-	const margin = 0.9 // a round trip of 31 ms needs no other level than one of 30
-	d.Performance = max(1, int(math.Ceil(margin*float64(needed)/float64(driver.TimingOf(1).MinElection))))
-	level := api.LevelOK
-	if driver.TimingOf(d.Performance).MinElection > timeout {
-		level = api.LevelWarning
-	}
-	d.add(level, "timing", "raftify.performance should be at least %d on all nodes, for a round trip of %s and an "+
-		"fsync of %s; it is %d", d.Performance, health.Length(d.rtt), health.Length(d.fsync), performance)
 }

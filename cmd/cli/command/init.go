@@ -38,8 +38,8 @@ func newInitCmd(p *Program) *cobra.Command {
 		Example: "  baton init --nodes 3 --out cluster --fund $(baton key new --out me.json)=1000000",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := errors.Join(p.needModule("--indexers", "index", opts.Indexers > 0),
-				p.needModule("--submitters", "bridge", opts.Submitters > 0)); err != nil {
+			if err := errors.Join(p.NeedModule("--indexers", "index", opts.Indexers > 0),
+				p.NeedModule("--submitters", "bridge", opts.Submitters > 0)); err != nil {
 				return err
 			}
 			if cmd.Flags().Changed("nodes") && opts.Nodes < 1 {
@@ -73,7 +73,7 @@ func newInitCmd(p *Program) *cobra.Command {
 				return err
 			}
 			opts.Check = func(g *chain.Genesis) error {
-				_, err := p.genesisHash(g)
+				_, err := p.GenesisHash(g)
 				return err
 			}
 			res, err := p.Init(opts)

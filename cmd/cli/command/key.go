@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -265,14 +264,29 @@ func (f *secretFlags) write(cmd *cobra.Command, data []byte, done string) error 
 	return output.Text(cmd, done+"\n", cmp.Or(f.out, f.file))
 }
 
-// createSecret writes a new file.
-func createSecret(path string, data []byte) error {
-	err := config.WriteSecretFile(path, data)
-	if errors.Is(err, os.ErrExist) {
-		return fmt.Errorf("%s exists and is not overwritten: choose another file", path)
+func newKeyExportCmd(p *Program) *cobra.Command {
+	var file, out string
+	cmd := &cobra.Command{
+		Use: "export-processor --out FILE", Short: "Write the present processor key to a file",
+		Args: cobra.NoArgs,
+		Long: "export-processor writes the newest processor key that a node has signed with. The node may run or\n" +
+			"not. Put the file in the place of keys/processor.json at a second site (SECOND-SITE.md). A\n" +
+			"recovery with an older key needs the root key. The file is encrypted if the\n" +
+			"node's own file is. A node that was stopped may have missed a rotation: compare the printed key\n" +
+			"with /v1/keys.",
+		Example: "  baton key export-processor --out processor.json",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			data, key, err := p.PresentKeyFile(file)
+			if err == nil {
+				err = createSecret(out, data)
+			}
+			if err != nil {
+				return err
+			}
+			return output.Text(cmd, "%s\n", key)
+		},
 	}
-	if err != nil {
-		return fmt.Errorf("write key: %w", err)
-	}
-	return nil
+	addConfig(cmd, &file)
+	flagset.RequireString(cmd, &out, "out", "file to write (required)")
+	return cmd
 }

@@ -2,7 +2,6 @@ package command
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -16,9 +15,8 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/raftify/wait"
 )
 
 func newMemberListCmd(p *Program) *cobra.Command {
@@ -28,7 +26,7 @@ func newMemberListCmd(p *Program) *cobra.Command {
 		Example: "  baton member list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var status api.Status
-			if err := admin.call(cmd.Context(), http.MethodGet, "/status", nil, &status); err != nil {
+			if err := admin.Call(cmd.Context(), http.MethodGet, "/status", nil, &status); err != nil {
 				return err
 			}
 			return output.Result(cmd, admin.asJSON, api.MembersOf(status), "%s", membersText(&status))
@@ -102,48 +100,15 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 	if f := cmd.Flags().Lookup("id"); f != nil && c.req.ID == "" {
 		return errors.New("--id is empty: name the member")
 	}
-	var own api.Status
-	if err := c.admin.call(cmd.Context(), http.MethodGet, "/status", nil, &own); err != nil {
-		return err
-	}
-	if err := c.checkLoss(cmd.Context(), cmp.Or(c.req.ID, own.ID)); err != nil {
-		return err
-	}
-	var members api.Members
-	err := c.admin.call(cmd.Context(), http.MethodPost, "/members", c.req, &members)
-	if c.req.Op == api.MemberRemove && c.req.ID == own.ID && own.Leader != "" &&
-		(err == nil || !rejected(err) && c.lockedOut(cmd.Context())) {
-		// A removed node receives no further configuration, so it has no list of the members.
-		return output.Result(cmd, c.admin.asJSON, map[string][]string{"removed": {own.ID}},
-			"%s is removed: stop this node, and disable its unit\n", own.ID)
-	}
+	done, err := c.admin.ChangeMembers(cmd.Context(), c.req, c.wait)
 	if err != nil {
 		return err
 	}
-	if c.wait > 0 {
-		if members, err = c.await(cmd.Context()); err != nil {
-			return err
-		}
+	if done.RemovedSelf {
+		return output.Result(cmd, c.admin.asJSON, map[string][]string{"removed": {c.req.ID}},
+			"%s is removed: stop this node, and disable its unit\n", c.req.ID)
 	}
-	return output.Result(cmd, c.admin.asJSON, members, "%s\n", c.outcome(members))
-}
-
-// lockoutTime is how long a removed node may take to notice its removal.
-const lockoutTime = 15 * time.Second
-
-// lockedOut waits until the node reports that it is removed. The leader closes the connection to a removed node, so
-// that node may get no answer to its own request.
-func (c *memberChange) lockedOut(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, lockoutTime)
-	defer cancel()
-	for range wait.Ticks(ctx, waitEvery, nil) {
-		var own api.Status
-		_ = c.admin.call(ctx, http.MethodGet, "/status", nil, &own) // the next tick retries
-		if _, removed := health.Find(own.Problems, api.ReasonRemoved); removed {
-			return true
-		}
-	}
-	return false
+	return output.Result(cmd, c.admin.asJSON, done.Members, "%s\n", c.outcome(done.Members))
 }
 
 // outcome describes the members after the change.
@@ -155,58 +120,16 @@ func (c *memberChange) outcome(m api.Members) string {
 			c.admin.program.Program)
 	case c.req.Op == api.MemberRemove:
 		return id + " is removed: " + tolerance(m)
-	case c.req.Op == api.MemberAdd && silent(m, id) && c.req.Key == "":
+	case c.req.Op == api.MemberAdd && operator.Silent(m, id) && c.req.Key == "":
 		return id + " is a member, but does not answer. Its key has not changed"
-	case c.req.Op == api.MemberAdd && silent(m, id):
+	case c.req.Op == api.MemberAdd && operator.Silent(m, id):
 		return id + " is a member with this key, but does not answer: start it, or look at its log"
-	case c.req.Op == api.MemberPromote, votes(m, id):
+	case c.req.Op == api.MemberPromote, operator.Votes(m, id):
 		return id + " is a voter: " + tolerance(m)
 	case slices.Contains(m.Invited, id):
 		return id + " may join: start it now; it becomes a learner, and a voter when it has caught up"
 	}
 	return id + " is a learner, and becomes a voter when it has caught up"
-}
-
-func silent(m api.Members, id string) bool {
-	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && !x.Alive })
-}
-
-// checkLoss refuses to take a vote away if the other voters could not go on. The leader also checks that they answer.
-func (c *memberChange) checkLoss(ctx context.Context, id string) error {
-	if c.req.Force || c.req.Op != api.MemberRemove && c.req.Op != api.MemberLeave {
-		return nil
-	}
-	_, err := c.admin.awaitSafe(ctx, settleTime, func(view *api.Cluster) error {
-		if _, member := memberOf(view, id); !member || health.CountVoters(view).All <= 2 {
-			return nil // the leader explains these cases
-		}
-		if err := health.MayRemove(view, id); err != nil {
-			return fmt.Errorf("without %s there would be no majority: %w", id, err)
-		}
-		return nil
-	})
-	return err
-}
-
-// await polls the members until the member of the request is a voter, and answers.
-func (c *memberChange) await(ctx context.Context) (api.Members, error) {
-	for end := time.Now().Add(c.wait); ; {
-		var members api.Members
-		switch err := c.admin.call(ctx, http.MethodGet, "/members", nil, &members); {
-		case err != nil, votes(members, c.req.ID) && !silent(members, c.req.ID):
-			return members, err
-		case !time.Now().Before(end):
-			return members, fmt.Errorf(
-				"%s does not vote after %v; the cluster continues to try. Check that the node runs, and its log",
-				c.req.ID, c.wait)
-		case !wait.Sleep(ctx, waitEvery):
-			return members, ctx.Err()
-		}
-	}
-}
-
-func votes(m api.Members, id string) bool {
-	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && x.Voter })
 }
 
 // tolerance describes how many voters may fail.
@@ -316,7 +239,7 @@ func newMemberLayoutCmd(p *Program) *cobra.Command {
 			"stored. That node may run or not.",
 		Example: "  baton member layout --id node4 --host 10.0.0.4 --out node4",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			res, err := p.writeNewNode(opts)
+			res, err := p.WriteNewNode(opts)
 			if err != nil {
 				return fmt.Errorf("layout: %w", err)
 			}
@@ -337,4 +260,71 @@ func newMemberLayoutCmd(p *Program) *cobra.Command {
 
 func needsText(res *config.JoinResult) string {
 	return output.Lines("the new machine also needs ", res.Needs)
+}
+
+func newMemberReplaceCmd(p *Program) *cobra.Command {
+	var (
+		admin adminFlags
+		opts  config.JoinOptions
+		force bool
+	)
+	cmd := &cobra.Command{
+		Use: "replace --id ID --host HOST --out DIR", Short: "Replace the machine of a member",
+		Args: cobra.NoArgs,
+		Long: "replace checks that the cluster works without the member ID, writes the directory DIR for a new\n" +
+			"machine with the same id and a new node key, and locks the old machine out. Run it on another member.\n" +
+			"Copy DIR to /etc/baton on HOST, start the node there, and delete DIR here. The node fetches the\n" +
+			"chain, and gets the vote of the old one when it has caught up.",
+		Example: "  baton member replace --id node3 --host 10.0.0.5 --out node3",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			res, err := admin.Replace(cmd.Context(), opts, force)
+			if err != nil {
+				return err
+			}
+			return output.Result(cmd, admin.asJSON, res,
+				"the old machine of %s is locked out. Copy %s to %s on %s, and start the node there\n%s",
+				res.ID, opts.Out, p.ConfigDir(), opts.Host, needsText(res))
+		},
+	}
+	admin.add(cmd, p)
+	flagset.RequireString(cmd, &opts.ID, "id", "id of the member (required)")
+	flagset.RequireString(cmd, &opts.Host, "host", "address or host name of the new machine (required)")
+	flagset.RequireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
+	cmd.Flags().BoolVar(&force, "force", false,
+		"also if the member is healthy, during a pause, or if old blocks may be lost")
+	return cmd
+}
+
+func newMemberMoveCmd(p *Program) *cobra.Command {
+	var (
+		admin adminFlags
+		host  string
+		force bool
+	)
+	cmd := &cobra.Command{
+		Use: "move --host HOST", Short: "Give this node another address", Args: cobra.NoArgs,
+		Long: "move is for a node that keeps its data directory and its keys, and gets another address. It checks\n" +
+			"that the node may stop, gives the new address to all members, and writes it into the config file.\n" +
+			"Then stop the node, and start it at the new address. The other nodes need no change.\n\n" +
+			"If the node does not run, only its config file changes. At its start the node announces only\n" +
+			"its gossip address. Run the same command again then, so that the members get its peer address.",
+		Example: "  baton member move --host 10.0.1.2",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			move, running, err := admin.Move(cmd.Context(), host, force)
+			if err != nil {
+				return err
+			}
+			again := ""
+			if !running {
+				again = ", and run this command again: the members still have its old peer address"
+			}
+			return output.Result(cmd, admin.asJSON, move.JoinResult, "%s has the address %s now: restart it there%s\n",
+				move.ID, move.Gossip, again)
+		},
+	}
+	admin.add(cmd, p)
+	flagset.RequireString(cmd, &host, "host", "new address or host name (required)")
+	cmd.Flags().BoolVar(&force, "force", false,
+		"also if the chain is stalled while the node is stopped, or if HOST cannot be resolved")
+	return cmd
 }

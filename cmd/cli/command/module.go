@@ -2,10 +2,6 @@ package command
 
 import (
 	"context"
-	"crypto/tls"
-	"errors"
-	"fmt"
-	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
@@ -13,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/reload"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
@@ -58,9 +55,7 @@ type Node interface {
 	Started() <-chan struct{}
 	Cluster() api.Cluster
 	AddMetrics(c prometheus.Collector) error
-	SetRateLimit(perSecond, burst int)
-	SetTokens(tokens settings.Tokens)
-	SetCertificate(cert tls.Certificate) error
+	reload.Node
 }
 
 // modulesWith returns the modules of a program that implement an interface.
@@ -71,42 +66,4 @@ func modulesWith[T any](p *Program) (found []T) {
 		}
 	}
 	return found
-}
-
-func missingModule(what, module string) error {
-	return fmt.Errorf("%s: this program was built without that module (package cmd/cli/%s)", what, module)
-}
-
-// needModule returns an error if a key or flag is used, and the program lacks its module.
-func (p *Program) needModule(what, module string, used bool) error {
-	if used && !slices.ContainsFunc(p.modules, func(m Module) bool { return m.Name() == module }) {
-		return missingModule(what, module)
-	}
-	return nil
-}
-
-// Open is [config.Program.Open]. It also refuses a config with the section of a module that the program lacks.
-func (p *Program) Open(path string) (*config.Node, error) {
-	cfg, err := p.Load(path)
-	if err != nil {
-		return nil, err
-	}
-	return p.openFiles(path, cfg)
-}
-
-// openFiles is Open for a config that is loaded already.
-func (p *Program) openFiles(path string, cfg *config.Config) (*config.Node, error) {
-	files, err := p.OpenFiles(cfg)
-	if err != nil {
-		return nil, err
-	}
-	if err := errors.Join(
-		p.needModule("bridges", "bridge", len(files.Config.Bridges) > 0),
-		p.needModule("index.database", "index", files.Database != ""),
-		p.needModule("backup.to", "s3", settings.IsBucketURL(files.Config.Backup.To)),
-		p.needModule("object_store", "s3", files.Config.ObjectStore != config.ObjectStore{}),
-	); err != nil {
-		return nil, fmt.Errorf("config %s: %w", path, err)
-	}
-	return files, nil
 }

@@ -4,17 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"os/user"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
-	"github.com/baton-ha/baton/node/api"
 )
 
 // until repeats a command until its output, with the exit status as the last line, has all parts.
@@ -205,18 +202,6 @@ func TestReinitKeepsIndexThatAFileNames(t *testing.T) {
 	good(t, reinit...)
 }
 
-func TestEmptyDirWithinOneSecond(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "data")
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	for range 3 {
-		if _, err := emptyDir(dir, false); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
 // A file that root can read and the service cannot is found.
 func TestConfigCheckAsAnotherUser(t *testing.T) {
 	if _, err := user.Lookup("nobody"); err != nil || os.Geteuid() != 0 {
@@ -227,44 +212,4 @@ func TestConfigCheckAsAnotherUser(t *testing.T) {
 		"as the user nobody",
 		"keys/node.json: permission denied", "write to")
 	good(t, "config", "check", "--local", "--config", conf, "--user", "root")
-}
-
-// Another key of this node is fatal. Other members, keys of others and gossip keys are warnings.
-func TestDifferences(t *testing.T) {
-	own := api.Settings{GossipKeys: []string{"g"}, Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
-	other := api.Settings{GossipKeys: []string{"h"}, Peers: map[string]string{"a": "8", "b": "9", "d": "4"}}
-	got := map[string]bool{}
-	differences("a", &own, &other, got)
-	want := map[string]bool{
-		"a has the key 8, in peer.peers here 1":        true,
-		"b has the key 9, in peer.peers here 2":        false,
-		"c is no member, and is in peer.peers here":    false,
-		"d is a member, and is not in peer.peers here": false,
-		"the gossip key is another one":                false,
-	}
-	if !maps.Equal(got, want) || len(differences("a", &own, &own, got)) > 0 {
-		t.Errorf("%v", got)
-	}
-}
-
-func TestDoctorsJudgement(t *testing.T) {
-	good := api.Path{To: "b", RTTMicros: 200, Large: true, DatagramsBack: true}
-	for want, change := range map[string]func(*api.Path){
-		"ok a -> b round trip 0.2 ms":                          func(*api.Path) {},
-		"FAIL b -> a UDP":                                      func(p *api.Path) { p.DatagramsBack = false },
-		"FAIL a -> b small packets":                            func(p *api.Path) { p.Large = false },
-		"FAIL a -> b TCP to the peer port":                     func(p *api.Path) { p.PeerError = "x" },
-		"ok timing raftify.performance should be at least 1":   func(p *api.Path) { p.RTTMicros = 31_000 },
-		"WARN timing raftify.performance should be at least 5": func(p *api.Path) { p.RTTMicros = 150_000 },
-	} {
-		var d diagnosis
-		path := good
-		change(&path)
-		d.addPath("a", path)
-		d.recommend(300*time.Millisecond, 1)
-		clitest.MustHave(t, words(d.String()), want)
-		if (d.Level == api.LevelOK) != strings.HasPrefix(want, "ok") {
-			t.Errorf("%s: level %s", want, d.Level)
-		}
-	}
 }

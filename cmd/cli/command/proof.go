@@ -1,7 +1,6 @@
 package command
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -11,31 +10,16 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
-	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/admin/operator"
 )
 
 // maxProofBytes bounds a file with a proof.
 const maxProofBytes = 16 << 20
 
-// proven is the JSON output of `proof verify`.
-type proven struct {
-	OK        bool         `json:"ok"`
-	ChainID   string       `json:"chain_id"`
-	Genesis   block.Hash   `json:"genesis"`
-	Height    block.Height `json:"height"`
-	BlockHash block.Hash   `json:"block_hash"`
-	Key       api.Hex      `json:"key"`
-	Present   bool         `json:"present"`
-	Value     api.Hex      `json:"value"`
-	// Account is set if the answer was that for an account.
-	Account *api.Account `json:"account,omitempty"`
-}
-
 func newProofVerifyCmd(p *Program) *cobra.Command {
 	var (
 		genesis, hash, configFile, processor string
-		keys                                 keysFlag
+		keys                                 operator.KeysFile
 		asJSON                               bool
 	)
 	cmd := &cobra.Command{
@@ -52,21 +36,21 @@ func newProofVerifyCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			trust, err := p.openTrust(genesis, configFile, hash)
+			trust, err := p.OpenTrust(genesis, configFile, hash)
 			if err != nil {
 				return err
 			}
 			if processor != "" {
-				trust.signers = &block.Signers{}
-				if err := trust.signers.First.UnmarshalText([]byte(processor)); err != nil {
+				trust.Signers = &block.Signers{}
+				if err := trust.Signers.First.UnmarshalText([]byte(processor)); err != nil {
 					return fmt.Errorf("--processor-key: %w", err)
 				}
 			}
-			p, err := trust.verify(data, keys)
+			p, err := trust.VerifyProof(data, keys)
 			if err != nil {
 				return fmt.Errorf("%s is no valid proof: %w", args[0], err)
 			}
-			return output.Result(cmd, asJSON, p, "%s%s", provenText(p), trust.unboundNote(p.Genesis))
+			return output.Result(cmd, asJSON, p, "%s%s", provenText(p), unboundNote(trust, p.Genesis))
 		},
 	}
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain (default: the config's)")
@@ -74,7 +58,7 @@ func newProofVerifyCmd(p *Program) *cobra.Command {
 		"first processor key of the chain, 64 hex digits; knows no root key")
 	addGenesisHash(cmd, &hash)
 	addConfig(cmd, &configFile)
-	keys.add(cmd)
+	addKeys(cmd, &keys)
 	cmd.MarkFlagsMutuallyExclusive("genesis", "config", "processor-key")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
@@ -100,46 +84,7 @@ func readProofFile(cmd *cobra.Command, path string) ([]byte, error) {
 	return data, nil
 }
 
-// verify verifies a proof, and compares the answer that contains it.
-func (t trust) verify(data []byte, keys keysFlag) (*proven, error) {
-	p, account, entry, err := api.ReadProof(data)
-	switch {
-	case err != nil:
-		return nil, err
-	case account != nil:
-		err = client.CheckAccount(account)
-	case entry != nil:
-		err = entry.Check()
-	}
-	if err != nil {
-		return nil, err
-	}
-	// The rotations of another chain would only be called invalid.
-	if err := t.checkChain(p.Header.ChainID, p.ChainGenesis()); err != nil && len(p.Rotations) > 0 {
-		return nil, err
-	}
-	signers, err := keys.merge(*t.signers, p.ChainGenesis())
-	if err != nil {
-		return nil, err
-	}
-	err = p.Verify(p.ChainGenesis(), signers)
-	// Block 0 is not signed, but its hash may be known.
-	if err == nil || errors.Is(err, api.ErrUnsigned) && p.Header.Height == 0 && !t.genesis.IsZero() {
-		err = t.checkChain(p.Header.ChainID, p.ChainGenesis())
-	}
-	if err != nil {
-		return nil, err
-	}
-	if account != nil {
-		account.Proof = nil
-	}
-	return &proven{
-		OK: true, ChainID: p.Header.ChainID, Height: p.Header.Height, BlockHash: p.BlockHash, Key: p.Key,
-		Genesis: p.ChainGenesis(), Present: p.Present, Value: p.Value, Account: account,
-	}, nil
-}
-
-func provenText(p *proven) string {
+func provenText(p *operator.Proven) string {
 	text := fmt.Sprintf("proven: after block %d (%s) of chain %s\n", p.Height, p.BlockHash, p.ChainID)
 	switch a := p.Account; {
 	case a != nil && p.Present:
@@ -150,4 +95,13 @@ func provenText(p *proven) string {
 		return text + fmt.Sprintf("key %s had the value %s\n", p.Key, p.Value)
 	}
 	return text + fmt.Sprintf("key %s had no value\n", p.Key)
+}
+
+// unboundNote returns a line if a signature was verified without the hash of block 0.
+func unboundNote(t operator.Trust, genesis block.Hash) string {
+	if t.Signers == nil || !t.Genesis.IsZero() {
+		return ""
+	}
+	return fmt.Sprintf("note: one key can sign several chains. This one has the genesis block %s: "+
+		"use --genesis-hash to verify that it is yours\n", genesis)
 }

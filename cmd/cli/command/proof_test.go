@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -86,7 +87,7 @@ func TestProofVerify(t *testing.T) {
 	}
 	key := files.Genesis.Processor.PublicKey.String()
 	clitest.MustHave(t, good(t, "proof", "verify", account, "--processor-key", key), "use --genesis-hash")
-	var out proven
+	var out operator.Proven
 	clitest.ReadJSON(t, good(t, "proof", "verify", account, "--processor-key", key, "--json"), &out)
 	if !out.OK || out.Height != 1 || !out.Present || out.Account == nil || out.Account.Balances["native"] != "77" {
 		t.Errorf("%+v", out)

@@ -19,6 +19,9 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/admin/host"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/settings"
@@ -33,11 +36,11 @@ func newRecoverCmd(p *Program) *cobra.Command {
 
 // openRecovery loads the files of a node.
 func (p *Program) openRecovery(file string) (*config.Node, recovery.Config, error) {
-	files, err := p.openNode(file)
+	files, err := p.OpenNode(file)
 	if err != nil {
 		return nil, recovery.Config{}, err
 	}
-	cfg := nodeConfig(files)
+	cfg := operator.NodeConfig(files)
 	cfg.Apps = p.Apps
 	r, err := cfg.Recovery()
 	return files, r, err
@@ -83,7 +86,7 @@ func newRecoverShowCmd(p *Program) *cobra.Command {
 			o, err := recovery.Show(cmd.Context(), cfg)
 			if errors.Is(err, blockstore.ErrInUse) {
 				var s api.Status
-				s, err = runningStatus(cmd.Context(), cfg.DataDir)
+				s, err = admin.Status(cmd.Context(), cfg.DataDir)
 				o = replicaOverview(&s)
 			}
 			if err != nil {
@@ -215,7 +218,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			files, cfg, err := decision.open(p)
 			if err == nil && genesisHash != "" {
-				o.Genesis, err = p.givenGenesis(files.Genesis, genesisHash)
+				o.Genesis, err = p.GivenGenesis(files.Genesis, genesisHash)
 			}
 			if err != nil {
 				return err
@@ -243,7 +246,8 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 				return fmt.Errorf("%s runs: stop the node first; `%s recover show` shows whether its cluster has a "+
 					"leader", cfg.ID, p.Program)
 			}
-			if err := errors.Join(err, restoreOwner(cfg.DataDir), restoreOwner(cfg.ReportFile())); err != nil {
+			err = errors.Join(err, host.RestoreOwner(cfg.DataDir), host.RestoreOwner(cfg.ReportFile()))
+			if err != nil {
 				return err
 			}
 			return output.Result(cmd, asJSON, report, "%sThis report is in %s.\nStart this node now. The cluster is "+
@@ -357,7 +361,7 @@ func awaitRestart(ctx context.Context, dataDir string) {
 	ctx, cancel := context.WithTimeout(ctx, restartWait)
 	defer cancel()
 	for range wait.Ticks(ctx, restartWait/100, nil) {
-		if s, err := runningStatus(ctx, dataDir); err == nil && s.Leader != "" {
+		if s, err := admin.Status(ctx, dataDir); err == nil && s.Leader != "" {
 			return
 		}
 	}

@@ -14,7 +14,10 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/admin/host"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/api"
 )
 
@@ -61,10 +64,10 @@ func newMemberRekeyCmd(p *Program) *cobra.Command {
 
 func (r *rekey) run(ctx context.Context) (_ block.Key, err error) {
 	p := r.admin.program
-	if err := p.FinishNodeKey(r.admin.config); err != nil {
+	if err := p.FinishNodeKey(r.admin.ConfigFile); err != nil {
 		return block.Key{}, err
 	}
-	files, ring, err := p.openKeyRing(r.admin.config)
+	files, ring, err := p.OpenKeyRing(r.admin.ConfigFile)
 	if err != nil {
 		return block.Key{}, err
 	}
@@ -75,7 +78,7 @@ func (r *rekey) run(ctx context.Context) (_ block.Key, err error) {
 	}
 	r.resumed = resumed
 	copied, err := ring.CopyFor(next)
-	if err = errors.Join(err, restoreOwner(copied)); err != nil {
+	if err = errors.Join(err, host.RestoreOwner(copied)); err != nil {
 		return block.Key{}, err
 	}
 	// From here on a signal must not end the run: only this run knows that the cluster may have the new key.
@@ -94,7 +97,7 @@ func (r *rekey) run(ctx context.Context) (_ block.Key, err error) {
 		return block.Key{}, errors.Join(fmt.Errorf("the node has its old key again, because the new one has failed: %w",
 			err), files.Config.DropNextNodeKey())
 	}
-	if old := nodeConfig(files).KeyRing(); old.Path() != copied {
+	if old := operator.NodeConfig(files).KeyRing(); old.Path() != copied {
 		_ = os.Remove(old.Path()) // it exists only after a rotation
 	}
 	return block.KeyOf(next), files.Config.DropNextNodeKey()
@@ -104,7 +107,7 @@ func (r *rekey) run(ctx context.Context) (_ block.Key, err error) {
 // to the node, so an answer may not come. admit returns an error only if the request has certainly had no effect.
 func (r *rekey) admit(ctx context.Context, key block.Key) error {
 	cfg := r.files.Config
-	c, err := r.admin.awaitSafe(ctx, settleTime, func(c *api.Cluster) error {
+	c, err := r.admin.AwaitSafe(ctx, operator.SettleTime, func(c *api.Cluster) error {
 		switch err := health.MayStop(c, cfg.ID); {
 		case c.Leader == "":
 			return fmt.Errorf("%s has no leader: see `%s status`", cfg.ID, r.admin.program.Program)
@@ -119,10 +122,10 @@ func (r *rekey) admit(ctx context.Context, key block.Key) error {
 	if err != nil {
 		return err
 	}
-	if err := r.admin.transferFrom(ctx, c, cfg.ID); err != nil {
+	if err := r.admin.TransferFrom(ctx, c, cfg.ID); err != nil {
 		return err
 	}
-	self := nodeConfig(r.files)
+	self := operator.NodeConfig(r.files)
 	req := api.MemberRequest{
 		Op: api.MemberReplace, ID: cfg.ID, Key: key.String(), Force: true, Addr: cfg.Raftify.Gossip(),
 		PeerAddr: self.Peer.Self().Addr,
@@ -130,8 +133,8 @@ func (r *rekey) admit(ctx context.Context, key block.Key) error {
 	if r.force {
 		req.Op = api.MemberAdd // the leader does not count the other voters again
 	}
-	err = r.admin.call(ctx, http.MethodPost, "/members", req, &struct{}{})
-	if rejected(err) {
+	err = r.admin.Call(ctx, http.MethodPost, "/members", req, &struct{}{})
+	if admin.Rejected(err) {
 		return err
 	}
 	return nil
@@ -139,7 +142,7 @@ func (r *rekey) admit(ctx context.Context, key block.Key) error {
 
 // use puts a key into the node's files, restarts the node, and waits until it has a leader.
 func (r *rekey) use(ctx context.Context, key ed25519.PrivateKey) error {
-	if err := r.admin.program.SetNodeKey(r.admin.config, key); err != nil {
+	if err := r.admin.program.SetNodeKey(r.admin.ConfigFile, key); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.wait)
@@ -147,7 +150,7 @@ func (r *rekey) use(ctx context.Context, key ed25519.PrivateKey) error {
 	last := errors.New("it does not answer")
 	for ; ctx.Err() == nil; <-time.After(100 * time.Millisecond) {
 		var now api.NodeKey
-		switch err := r.admin.call(ctx, http.MethodPost, "/keys/node", api.NodeKey{Key: block.KeyOf(key)}, &now); {
+		switch err := r.admin.Call(ctx, http.MethodPost, "/keys/node", api.NodeKey{Key: block.KeyOf(key)}, &now); {
 		case err != nil && ctx.Err() == nil:
 			last = err
 		case err != nil:

@@ -26,6 +26,8 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/datadir"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
@@ -56,7 +58,7 @@ func readRestorePlan(dir string) (plan restorePlan, err error) {
 type archiveFlags struct {
 	program   *Program
 	bucket    bucketFlags
-	rotations keysFlag
+	rotations operator.KeysFile
 	from, key string
 	asJSON    bool
 }
@@ -67,7 +69,7 @@ const archiveHelp = "--from names an archive, or the directory or s3://BUCKET/PR
 func (f *archiveFlags) add(cmd *cobra.Command, p *Program) {
 	f.program = p
 	f.bucket.add(cmd, p)
-	f.rotations.add(cmd)
+	addKeys(cmd, &f.rotations)
 	flagset.RequireString(cmd, &f.from, "from", "archive, directory or s3://BUCKET/PREFIX (required)")
 	flagset.RequireString(cmd, &f.key, "key", "file of the backup key (required)")
 	flagset.AddJSON(cmd, &f.asJSON)
@@ -176,14 +178,15 @@ func (f *archiveFlags) verify(ctx context.Context, a *openedArchive, scratch str
 			err = fmt.Errorf("%s: %w", a.name, err)
 		}
 	}()
-	known, errKeys := f.rotations.read()
+	known, errKeys := f.rotations.Rotations()
 	g, errGenesis := chain.ParseGenesis(a.Bundle.Genesis, p.Modules...)
 	_, errConfig := p.Parse(a.Bundle.Config, "", nil)
 	if err := errors.Join(errKeys, errGenesis, errConfig); err != nil {
 		return nil, err
 	}
-	var errRead error // lacks the advice that importFrom adds about its directory
-	s, err := p.importFrom(ctx, dir, g, a.Origin.Genesis, func(im *archive.Importer) error {
+	var errRead error // lacks the advice that Import adds about its directory
+	target := datadir.Dir{Binary: &p.Binary, Path: dir, Genesis: g}
+	s, err := target.Import(ctx, a.Origin.Genesis, func(im *archive.Importer) error {
 		im.TrustRotations(known)
 		errRead = im.Read(ctx, a.export)
 		return errRead

@@ -7,9 +7,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"runtime"
-	"runtime/debug"
-	"slices"
 	"strings"
 	"syscall"
 
@@ -17,13 +14,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
-	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/cmd/internal/terminal"
+	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
-
-// version is set by the linker: -X github.com/baton-ha/baton/cmd/cli/command.version=...
-var version string
 
 // Main runs the command line of this process and exits. name is the name of the program. versions are the code versions
 // of its application, newest first. The program has only these modules; cli.Main has the usual ones.
@@ -123,77 +118,18 @@ func useName(cmd *cobra.Command, name string) {
 	}
 }
 
-// codeVersion returns the version that the linker set, or else the version of the main module.
-func codeVersion(linked string) string {
-	if linked != "" {
-		return linked
-	}
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
-		return info.Main.Version
-	}
-	return "dev"
-}
+// oneLine returns the text of an error on one line, without the characters that control a terminal.
+func oneLine(err error) string { return terminal.Printable(admin.OneLine(err)) }
 
-func newVersionCmd(p *Program) *cobra.Command {
-	var asJSON bool
-	cmd := &cobra.Command{
-		Use: "version", Short: "Print the version of this program", Args: cobra.NoArgs,
-		Example: "  baton version --json",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			version := codeVersion(p.version)
-			result := map[string]string{
-				"version": version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
-			}
-			return output.Result(cmd, asJSON, result, "%s %s (%s %s/%s)\n", p.Program, version, runtime.Version(),
-				runtime.GOOS, runtime.GOARCH)
-		},
-	}
-	flagset.AddJSON(cmd, &asJSON)
-	return cmd
-}
+// exitError is the exit status of a command that has already printed its error or its result.
+type exitError int
 
-// hasDefault is the annotation of the flags of addConfig. A command of the application may have another flag --config.
-const hasDefault = "default-config"
+func (e exitError) Error() string { return fmt.Sprintf("the node ended with status %d", int(e)) }
 
-// addConfig adds the flag --config. The file is "" only if another flag selects the node or the chain.
-func addConfig(cmd *cobra.Command, file *string) {
-	cmd.Flags().StringVar(file, "config", "", "the node's config `FILE` (default /etc/baton/config.json)")
-	cobra.CheckErr(cmd.Flags().SetAnnotation("config", hasDefault, []string{}))
-}
-
-// useDefaultConfig sets --config to the file of the packaged service, unless a flag selects the node or the chain.
-func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
-	flags := cmd.Flags()
-	if f := flags.Lookup("config"); f == nil || f.Annotations[hasDefault] == nil {
+// exitWith returns the result of a command that has printed a verdict.
+func exitWith(level api.Level) error {
+	if level == api.LevelOK {
 		return nil
 	}
-	selectors := slices.DeleteFunc([]string{"config", "api", "data-dir", "genesis", "processor-key"},
-		func(name string) bool { return flags.Lookup(name) == nil })
-	if slices.ContainsFunc(selectors, flags.Changed) {
-		return nil
-	}
-	if _, err := os.Stat(p.ConfigFile()); errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%s does not exist: run this on a machine with the files of a node, or use --%s",
-			p.ConfigFile(), strings.Join(selectors, " or --"))
-	}
-	return flags.Set("config", p.ConfigFile())
-}
-
-// addPassphrase adds the flag for the source of a passphrase. The passphrase itself is no flag, because other users
-// could see it in the list of processes.
-func addPassphrase(cmd *cobra.Command, p *Program, from *string) {
-	cmd.Flags().StringVar(from, "passphrase-from", "",
-		"source of the passphrase: file:PATH, env:NAME or credential:NAME (default: $"+p.EnvName("keys.passphrase")+
-			", or that of the node whose key it is)")
-}
-
-// oneLine returns err's text on one line. It separates the parts of joined errors by semicolons.
-func oneLine(err error) string {
-	var parts []string
-	for line := range strings.Lines(err.Error()) {
-		if line = strings.Join(strings.Fields(line), " "); line != "" {
-			parts = append(parts, line)
-		}
-	}
-	return terminal.Printable(strings.Join(parts, "; "))
+	return exitError(level.ExitStatus())
 }

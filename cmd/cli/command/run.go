@@ -22,7 +22,10 @@ import (
 	"github.com/baton-ha/baton/cmd/internal/supervise"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin/host"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/admin/reload"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/trace"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -83,9 +86,9 @@ func newRunCmd(p *Program) *cobra.Command {
 					return err
 				}
 			}
-			n, err := p.openNode(file)
+			n, err := p.OpenNode(file)
 			if err == nil {
-				err = refuseRoot(n.Config)
+				err = host.RefuseRoot(n.Config)
 			}
 			if err != nil {
 				return err
@@ -96,7 +99,7 @@ func newRunCmd(p *Program) *cobra.Command {
 				case errors.Is(err, recovery.ErrStandby):
 					n, err = p.standBy(cmd, file, parent)
 				case errors.Is(err, node.ErrNewNodeKey):
-					n, err = p.openNode(file)
+					n, err = p.OpenNode(file)
 				}
 			}
 			return err
@@ -114,11 +117,6 @@ func newRunCmd(p *Program) *cobra.Command {
 	cobra.CheckErr(errors.Join(cmd.Flags().MarkHidden("worker"), cmd.Flags().MarkHidden("versions")))
 	return cmd
 }
-
-// exitError is the exit status of a command that has already printed its error or its result.
-type exitError int
-
-func (e exitError) Error() string { return fmt.Sprintf("the node ended with status %d", int(e)) }
 
 // superviseNode runs the node as a worker process. The worker reads the config and reports its errors. It has its
 // own queue in front of stderr.
@@ -192,7 +190,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	}
 	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_lost_total",
 		"Log lines that were dropped because the reader of the log was too slow or had ended.")}
-	cfg := nodeConfig(files)
+	cfg := operator.NodeConfig(files)
 	cfg.Logger = log
 	cfg.Apps = p.Apps
 	cfg.Version = codeVersion(p.version)
@@ -231,11 +229,9 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 				"Lines of --trace that were dropped because the reader of the pipe was too slow or had ended."))
 		}
 	}
-	reload := &reloader{
-		program: p, file: file, gate: gate, log: log, parent: parent, files: *files,
-		values: files.Config.Values(),
-	}
-	cfg.Reload = reload.reload
+	level := processLog{gate: gate, parent: parent, format: files.Config.Log.Format}
+	reloads := &reloader{log: log, parent: parent, settings: reload.New(&p.Binary, file, files, level)}
+	cfg.Reload = reloads.reload
 	n, err := openServer(cmd.Context(), files, cfg)
 	if errors.Is(err, node.ErrWrongChain) {
 		return fmt.Errorf("%w; compare genesis.json with that of the other nodes, and if it is right run `%s reinit`",
@@ -256,7 +252,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	if err != nil {
 		return errors.Join(err, n.Close())
 	}
-	reload.server = n
+	reloads.server = n
 	if err := greet(parent, n, files.Config.Log); err != nil {
 		return errors.Join(err, n.Close())
 	}
@@ -264,7 +260,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	var reports sync.WaitGroup
 	defer reports.Wait()
 	reports.Go(func() { p.report(ctx, parent, n) })
-	reports.Go(func() { reload.onSignal(ctx, hangups) })
+	reports.Go(func() { reloads.onSignal(ctx, hangups) })
 	err = n.Run(ctx)
 	ended(err)
 	if restarts(parent, err) {

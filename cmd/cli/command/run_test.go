@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -91,7 +92,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 	zero, err := runningGenesis(t.Context(), filepath.Join(dir, "node1/data"))
 	if files, openErr := batonProgram().Open(conf); err == nil && openErr == nil {
 		var want block.Hash
-		if want, err = batonProgram().genesisHash(files.Genesis); zero != want {
+		if want, err = batonProgram().GenesisHash(files.Genesis); zero != want {
 			t.Errorf("the node says that block 0 is %v, want %v", zero, want)
 		}
 	}
@@ -213,7 +214,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Fatal(err)
 	}
 	files.AppKey = files.NodeKey
-	cfg := nodeConfig(files)
+	cfg := operator.NodeConfig(files)
 	if string(cfg.AppSection) != `{"url":"x"}` || !cfg.AppKey.Equal(files.NodeKey) {
 		t.Errorf("section %s and key of the application", cfg.AppSection)
 	}
@@ -259,7 +260,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Errorf("sync = %+v", s)
 	}
 	files.Config.State.Archive = true
-	if cfg = nodeConfig(files); !cfg.State.Archive {
+	if cfg = operator.NodeConfig(files); !cfg.State.Archive {
 		t.Errorf("an archive: %+v", cfg.State)
 	}
 }

@@ -2,104 +2,173 @@ package command
 
 import (
 	"cmp"
-	"context"
-	"io"
-	"net/http"
-	"net/url"
+	"fmt"
 	"os"
-	"strconv"
+	"slices"
+	"strings"
+	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
-	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/raftify/wait"
 )
 
-func newLeaderShowCmd(p *Program) *cobra.Command {
-	var admin adminFlags
-	cmd := &cobra.Command{
-		Use: "show", Short: "Show the leader that this node knows", Args: cobra.NoArgs,
-		Example: "  baton leader show",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return admin.askLeader(cmd, http.MethodGet, "/leader", nil)
-		},
-	}
-	admin.add(cmd, p)
-	return cmd
-}
+// watchEvery is the interval of --watch.
+const watchEvery = time.Second
 
-// askLeader sends a request whose answer is the leader, and prints that.
-func (f *adminFlags) askLeader(cmd *cobra.Command, method, path string, in any) error {
-	var leader api.Leader
-	if err := f.call(cmd.Context(), method, path, in, &leader); err != nil {
-		return err
-	}
-	if leader.Leader == "" {
-		return output.Result(cmd, f.asJSON, leader, "no known leader, term %d\n", leader.Term)
-	}
-	return output.Result(cmd, f.asJSON, leader, "%s leads, term %d\n", leader.Leader, leader.Term)
-}
-
-func newLeaderTransferCmd(p *Program) *cobra.Command {
+func newStatusCmd(p *Program) *cobra.Command {
 	var (
-		admin adminFlags
-		to    string
+		flags         APIFlags
+		asJSON, watch bool
+		limit         time.Duration
 	)
 	cmd := &cobra.Command{
-		Use: "transfer [--to ID]", Short: "Transfer leadership to another node", Args: cobra.NoArgs,
-		Long: "transfer makes another node that has all blocks the leader, without waiting for an election\n" +
-			"timeout. Without --to the leader chooses the node. The command fails if there is no such node.",
-		Example: "  baton leader transfer --to node2",
+		Use: "status [--config FILE | --api URL]", Short: "Show the state of the cluster", Args: cobra.NoArgs,
+		Long: "status prints a verdict, the next step, and one line for each node, as one node sees the cluster.\n" +
+			"A star marks the leader. LAG is the number of blocks that a node is behind the leader, HEARD the\n" +
+			"age of its last report, and RTT the round trip of that report.\n\n" +
+			"The exit status is 0 if all is well, 1 if the chain works and something needs attention, and 2\n" +
+			"if transactions do not become final or no node answers. A wrong flag or config gives no verdict,\n" +
+			"and the exit status 1 as with all commands.",
+		Example: "  baton status --wait 2m\n  baton status --api http://127.0.0.1:7002",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return admin.askLeader(cmd, http.MethodPost, "/leader/transfer", api.TransferRequest{To: to})
-		},
-	}
-	admin.add(cmd, p)
-	cmd.Flags().StringVar(&to, "to", "", "id of the new leader")
-	return cmd
-}
-
-// profileBytes bounds a profile.
-const profileBytes = 1 << 30
-
-func newDebugPprofCmd(p *Program) *cobra.Command {
-	var (
-		file, out string
-		seconds   int
-	)
-	cmd := &cobra.Command{
-		Use: "pprof NAME --out FILE", Short: "Write a profile of a running node",
-		Args: cobra.ExactArgs(1),
-		Long: "pprof writes a profile for `go tool pprof`: profile is the CPU time over --seconds; heap,\n" +
-			"allocs, goroutine, mutex, block and threadcreate are current values. trace is for `go tool\n" +
-			"trace`. Only the admin socket serves profiles.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			cfg, err := p.Load(file)
+			_, c, done, err := flags.Open(cmd.Context())
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), time.Duration(seconds)*time.Second+30*time.Second)
-			defer cancel()
-			return writeProfile(ctx, cfg, args[0], seconds, out)
+			defer done()
+			for {
+				r := operator.AwaitStatus(cmd.Context(), c, flags.timeout, limit)
+				if watch && cmd.Context().Err() != nil {
+					return nil
+				}
+				if err := p.printStatus(cmd, &r, asJSON, watch); err != nil {
+					return err
+				}
+				if !watch {
+					return exitWith(r.Verdict.Level)
+				}
+				if !wait.Sleep(cmd.Context(), watchEvery) {
+					return nil
+				}
+			}
 		},
 	}
-	addConfig(cmd, &file)
-	flagset.RequireString(cmd, &out, "out", "file to write (required)")
-	cmd.Flags().IntVar(&seconds, "seconds", 10, "duration of profile and trace, 1 to 300")
+	flags.Add(cmd, p, true, 5*time.Second)
+	cmd.Flags().Lookup("timeout").Usage = "how long to wait for the answer of each node"
+	flagset.AddJSON(cmd, &asJSON)
+	cmd.Flags().BoolVar(&watch, "watch", false, "print the status every second, until interrupted")
+	cmd.Flags().DurationVar(&limit, "wait", 0, "how long to wait for the verdict OK, and for learners to catch up")
+	cmd.MarkFlagsMutuallyExclusive("watch", "wait")
 	return cmd
 }
 
-func writeProfile(ctx context.Context, cfg *config.Config, name string, seconds int, out string) error {
-	path := "/debug/pprof/" + url.PathEscape(name) + "?seconds=" + strconv.Itoa(seconds)
-	return askAdmin(ctx, cfg.ID, cfg.Paths().DataDir, http.MethodGet, path, http.NoBody, func(answer io.Reader) error {
-		f, err := os.OpenFile(out, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-		if err != nil {
+func (p *Program) printStatus(cmd *cobra.Command, r *operator.Report, asJSON, watch bool) error {
+	if asJSON {
+		return output.JSON(cmd, r)
+	}
+	if watch {
+		head := "\n"
+		if f, ok := cmd.OutOrStdout().(*os.File); ok {
+			if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
+				head = "\x1b[H\x1b[2J" // clears the terminal
+			}
+		}
+		if _, err := fmt.Fprintln(cmd.OutOrStdout(), head+health.Date(time.Now().UnixMilli())); err != nil {
 			return err
 		}
-		_, err = io.Copy(f, io.LimitReader(answer, profileBytes))
-		return cmp.Or(err, f.Close())
-	})
+	}
+	text := r.Verdict.Text + "\n" + output.Lines("  - ", r.Verdict.Notes)
+	if r.Verdict.Next != "" {
+		text += "Next: " + r.Verdict.Next + "\n"
+	}
+	if len(r.Nodes) > 0 {
+		rows := [][]string{
+			{"  NODE", "ADDRESS", "ROLE", "HEIGHT", "LAG", "TERM", "HEALTH", "HEARD", "RTT", "VERSION", "UP SINCE"},
+		}
+		for _, m := range r.Nodes {
+			rows = append(rows, memberRow(&r.Cluster, m))
+		}
+		if r.State == api.StateReplica {
+			rows = append(rows, replicaRow(r))
+		}
+		text += "\n" + table(rows)
+	}
+	return output.Text(cmd, "%s", p.withName(text))
 }
+
+// table returns rows as text with aligned columns.
+func table(rows [][]string) string {
+	var text strings.Builder
+	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	for _, row := range rows {
+		fmt.Fprintln(w, strings.Join(row, "\t")) //nolint:errcheck // into memory
+	}
+	_ = w.Flush() // into memory
+	return text.String()
+}
+
+func memberRow(c *api.Cluster, m api.ClusterMember) []string {
+	mark, role := "  ", "follower"
+	switch {
+	case m.ID == c.Leader:
+		mark, role = "* ", "leader"
+	case m.Held:
+		role = "left"
+	case c.ConfigVersion == 0:
+		role = "-"
+	case !m.Voter:
+		role = "learner"
+	case !m.Alive || c.Leader == "":
+		role = "voter"
+	}
+	unheard := "silent"
+	if m.Alive {
+		unheard = "no report"
+	}
+	if m.HeardMs < 0 {
+		return []string{mark + m.ID, m.Addr, role, "-", "-", "-", unheard, "never", "-", "-", "-"}
+	}
+	age := time.Duration(m.HeardMs) * time.Millisecond
+	heard, rtt := health.Length(age)+" ago", health.Length(micros(m.RTTMicros))
+	lag, since := fmt.Sprint(m.Lag), health.Date(c.Time-m.HeardMs-m.UptimeMs)
+	state := reasons(m.Problems)
+	if m.ID == c.Node {
+		heard, rtt = "self", "-"
+	} else if !health.Fresh(m) || !m.Alive && !m.Empty {
+		lag = fmt.Sprint(max(c.Height, m.Height) - m.Height)
+		rtt, since = "-", "-"
+		state = unheard
+	}
+	return []string{
+		mark + m.ID, m.Addr, role, fmt.Sprint(m.Height), lag, fmt.Sprint(m.Term), state, heard, rtt, m.Version, since,
+	}
+}
+
+// replicaRow returns the line of the replica that has answered. It is no member.
+func replicaRow(r *operator.Report) []string {
+	c := &r.Cluster
+	lag := "-"
+	if leader, ok := operator.MemberOf(c, c.Leader); ok {
+		lag = fmt.Sprint(max(leader.Height, c.Height) - c.Height)
+	}
+	return []string{
+		"  " + c.Node, "-", "replica", fmt.Sprint(c.Height), lag, "-", reasons(c.Problems), "self", "-", "-", "-",
+	}
+}
+
+func reasons(problems []api.Problem) string {
+	var words []string
+	for _, p := range problems {
+		words = append(words, string(p.Reason))
+	}
+	return cmp.Or(strings.Join(slices.Compact(words), ","), "ok")
+}
+
+func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/admintest"
 	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -75,7 +76,7 @@ Next: Start the silent node, or fix the network. If its machine is lost: ` + "`b
 			t.Errorf("status %v ends with %d, and prints\n%s", args, code, got)
 		}
 	}
-	var got statusReport
+	var got operator.Report
 	_, text, _ := baton(t, "status", "--json", "--api", url)
 	clitest.ReadJSON(t, text, &got)
 	if got.ID != "node1" || len(got.Members) != 3 || len(got.Nodes) != 3 || got.Verdict.Level != api.LevelWarning {

@@ -1,9 +1,7 @@
 package command
 
 import (
-	"cmp"
 	"fmt"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -56,30 +54,4 @@ func newTokenIssueCmd() *cobra.Command {
 	cmd.Flags().StringVar(&out, "out", "", "file to write the token to")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
-}
-
-// TokenFlag is the flag --token.
-type TokenFlag struct {
-	program *Program
-	text    string
-}
-
-// Add adds the flag.
-func (f *TokenFlag) Add(cmd *cobra.Command, p *Program) {
-	f.program = p
-	cmd.Flags().StringVar(&f.text, "token", "",
-		"token for the API, or file:PATH, which other users cannot see (default $"+p.EnvName("token")+")")
-}
-
-// Secret returns the token, "" for none.
-func (f *TokenFlag) Secret() (string, error) {
-	text := cmp.Or(f.text, os.Getenv(f.program.EnvName("token")))
-	if text == "" {
-		return "", nil
-	}
-	secret, err := f.program.Token(text)
-	if err != nil {
-		return "", fmt.Errorf("--token: %w", err)
-	}
-	return secret, nil
 }

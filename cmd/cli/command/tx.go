@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -301,8 +302,9 @@ func (f *TxFlags) chain() (client.Chain, error) {
 		return known, fmt.Errorf("--chain-id is %q, but the chain of %s is %q", f.chainID, f.Genesis, g.ChainID)
 	}
 	known.ID = g.ChainID
-	if known.Genesis, err = f.API.program.genesisHash(g); errors.Is(err, chain.ErrNoCode) {
-		err = fmt.Errorf("--genesis %s: %w: give the hash of block 0 instead, %s", f.Genesis, err, whereGenesisIs)
+	if known.Genesis, err = f.API.program.GenesisHash(g); errors.Is(err, chain.ErrNoCode) {
+		err = fmt.Errorf("--genesis %s: %w: give the hash of block 0 instead, %s", f.Genesis, err,
+			operator.WhereGenesisIs)
 	}
 	return known, err
 }

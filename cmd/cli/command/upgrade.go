@@ -16,9 +16,9 @@ import (
 
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/raftify/wait"
 )
 
 func newUpgradeCmd(p *Program) *cobra.Command {
@@ -66,9 +66,9 @@ func newUpgradeProposeCmd(p *Program) *cobra.Command {
 			if err := chain.CheckVersion(req.Version); err != nil {
 				return fmt.Errorf("--to: %w", err)
 			}
-			u, err := admin.upgrade(cmd.Context(), http.MethodPost, req)
+			u, err := admin.Upgrade(cmd.Context(), http.MethodPost, req)
 			if err == nil && wait > 0 {
-				u, err = admin.awaitVersion(cmd.Context(), u, req.Version, wait)
+				u, err = admin.AwaitVersion(cmd.Context(), u, req.Version, wait)
 			}
 			if err != nil {
 				return err
@@ -90,7 +90,7 @@ func newUpgradeCancelCmd(p *Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cancel", Short: "Withdraw the proposed version", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			u, err := admin.upgrade(cmd.Context(), http.MethodPost, api.UpgradeRequest{Op: api.UpgradeCancel})
+			u, err := admin.Upgrade(cmd.Context(), http.MethodPost, api.UpgradeRequest{Op: api.UpgradeCancel})
 			if err != nil {
 				return err
 			}
@@ -139,8 +139,8 @@ func newUpgradeConfirmCmd(p *Program) *cobra.Command {
 // upgrade asks the nodes about upgrades, with --config that node through its admin socket.
 func (f *APIFlags) upgrade(ctx context.Context) (api.Upgrade, error) {
 	if f.config != "" {
-		admin := adminFlags{program: f.program, config: f.config, timeout: f.timeout}
-		return admin.upgrade(ctx, http.MethodGet, nil)
+		n := operator.Node{Binary: &f.program.Binary, ConfigFile: f.config, Timeout: f.timeout}
+		return n.Upgrade(ctx, http.MethodGet, nil)
 	}
 	ctx, c, done, err := f.Open(ctx)
 	if err != nil {
@@ -165,54 +165,6 @@ func (f *TxFlags) openProposal(ctx context.Context, version string) (*api.Upgrad
 			u.Proposal.ProposedAt, version)
 	}
 	return u.Proposal, nil
-}
-
-// upgrade sends a request about upgrades to a node.
-func (f *adminFlags) upgrade(ctx context.Context, method string, in any) (u api.Upgrade, err error) {
-	return u, f.call(ctx, method, "/upgrade", in, &u)
-}
-
-// awaitVersion waits until the chain has made its first block with a version. now is the newest answer of the node.
-func (f *adminFlags) awaitVersion(ctx context.Context, now api.Upgrade, version string,
-	limit time.Duration,
-) (api.Upgrade, error) {
-	deadline := time.Now().Add(limit)
-	for {
-		switch p := now.Proposal; {
-		case p == nil && now.ChainVersion == version:
-			return now, nil
-		case p == nil || p.Version != version:
-			return now,
-				fmt.Errorf("version %s is not proposed any more: somebody has canceled or replaced the proposal",
-					version)
-		case !time.Now().Before(deadline):
-			return now, fmt.Errorf("the chain does not run %s after %v, and the proposal stays: %s", version, limit,
-				upgradeWaitsFor(p))
-		case !wait.Sleep(ctx, waitEvery):
-			return now, ctx.Err()
-		}
-		next, err := f.upgrade(ctx, http.MethodGet, nil)
-		if err != nil {
-			return now, err
-		}
-		now = next
-	}
-}
-
-// upgradeWaitsFor describes in one line what a proposal waits for.
-func upgradeWaitsFor(p *api.UpgradeProposal) string {
-	if p.Phase == api.PhaseConfirming {
-		return fmt.Sprintf("it is confirmed by %d of %d listeners and %d of %d approvers", p.Listeners.Have,
-			p.Listeners.Need, p.Approvers.Have, p.Approvers.Need)
-	}
-	if len(p.Missing) == 0 {
-		return "all nodes are ready"
-	}
-	parts := make([]string, len(p.Missing))
-	for i, m := range p.Missing {
-		parts[i] = fmt.Sprintf("%s is not ready: %s", m.ID, m.Why)
-	}
-	return strings.Join(parts, "; ")
 }
 
 func describeUpgrade(u *api.Upgrade) string {
@@ -278,7 +230,7 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 				return fmt.Errorf("--to: %w", err)
 			}
 			var r api.Rehearsal
-			if err := admin.call(cmd.Context(), http.MethodPost, "/upgrade/rehearse", req, &r); err != nil {
+			if err := admin.Call(cmd.Context(), http.MethodPost, "/upgrade/rehearse", req, &r); err != nil {
 				return err
 			}
 			err := output.Result(cmd, admin.asJSON, r, "%s", rehearsalText(&r))

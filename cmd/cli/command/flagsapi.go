@@ -2,13 +2,11 @@ package command
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"encoding/pem"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -19,7 +17,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
@@ -124,106 +121,6 @@ func localURL(listen string) string {
 	return "http://" + net.JoinHostPort(host, port)
 }
 
-// adminAnswerBytes bounds an answer of the admin socket.
-const adminAnswerBytes = 64 << 20
-
-// adminFlags select the node whose admin socket a command uses.
-type adminFlags struct {
-	program *Program
-	config  string
-	timeout time.Duration
-	asJSON  bool
-}
-
-func (f *adminFlags) add(cmd *cobra.Command, p *Program) {
-	f.program = p
-	addConfig(cmd, &f.config)
-	cmd.Flags().DurationVar(&f.timeout, "timeout", 40*time.Second, "how long to wait for the answer")
-	flagset.AddJSON(cmd, &f.asJSON)
-}
-
-// call sends a request to the node's admin socket and decodes the answer into out. in may be nil.
-func (f *adminFlags) call(ctx context.Context, method, path string, in, out any) error {
-	cfg, err := f.program.Load(f.config)
-	if err != nil {
-		return err
-	}
-	var body bytes.Buffer
-	if in != nil {
-		if err := json.NewEncoder(&body).Encode(in); err != nil {
-			return err
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, f.timeout)
-	defer cancel()
-	return askAdmin(ctx, cfg.ID, cfg.Paths().DataDir, method, path, &body, into(cfg.ID, out))
-}
-
-// into returns a function that decodes an answer of the node id into out.
-func into(id string, out any) func(answer io.Reader) error {
-	return func(answer io.Reader) error {
-		data, err := io.ReadAll(io.LimitReader(answer, adminAnswerBytes))
-		if err == nil {
-			err = json.Unmarshal(data, out)
-		}
-		if err != nil {
-			return fmt.Errorf("%s: read the answer: %w", id, err)
-		}
-		return nil
-	}
-}
-
-// askAdmin sends a request to the admin socket of the node with a data directory. It calls read with the body of a
-// successful answer. id is the node's name in errors.
-func askAdmin(ctx context.Context, id, dataDir, method, path string, body io.Reader,
-	read func(answer io.Reader) error,
-) error {
-	req, err := http.NewRequestWithContext(ctx, method, "http://admin"+path, body)
-	if err != nil {
-		return err
-	}
-	client := admin.Client(dataDir)
-	defer client.CloseIdleConnections()
-	resp, err := client.Do(req)
-	if err != nil {
-		return fmt.Errorf("%s: %w", id, err)
-	}
-	defer resp.Body.Close() //nolint:errcheck // only read from
-	if resp.StatusCode != http.StatusOK {
-		return answerError(id, resp)
-	}
-	return read(resp.Body)
-}
-
-// answerError returns the error of an error answer.
-func answerError(id string, resp *http.Response) error {
-	data, err := io.ReadAll(io.LimitReader(resp.Body, adminAnswerBytes))
-	if err != nil {
-		return fmt.Errorf("%s: read the answer: %w", id, err)
-	}
-	var answer api.ErrorBody
-	if json.Unmarshal(data, &answer) != nil || answer.Error.Message == "" {
-		return fmt.Errorf("%s answered %s", id, resp.Status)
-	}
-	return &nodeRefusal{id, answer.Error.Message, answer.Error.Code}
-}
-
-// nodeRefusal is an error answer of the node id.
-type nodeRefusal struct {
-	id, message string
-	code        api.Code
-}
-
-func (r *nodeRefusal) Error() string {
-	return fmt.Sprintf("%s refused: %s (%s)", r.id, r.message, r.code)
-}
-
-// rejected reports whether err is the answer to a request that has certainly had no effect.
-func rejected(err error) bool {
-	refused, ok := errors.AsType[*nodeRefusal](err)
-	return ok && refused.code == api.CodeRejected
-}
-
 // Bridges returns the bridges of the chain.
 func (f *APIFlags) Bridges(ctx context.Context) (api.Bridges, error) {
 	ctx, c, done, err := f.Open(ctx)
@@ -232,4 +129,30 @@ func (f *APIFlags) Bridges(ctx context.Context) (api.Bridges, error) {
 	}
 	defer done()
 	return c.Bridges(ctx)
+}
+
+// TokenFlag is the flag --token.
+type TokenFlag struct {
+	program *Program
+	text    string
+}
+
+// Add adds the flag.
+func (f *TokenFlag) Add(cmd *cobra.Command, p *Program) {
+	f.program = p
+	cmd.Flags().StringVar(&f.text, "token", "",
+		"token for the API, or file:PATH, which other users cannot see (default $"+p.EnvName("token")+")")
+}
+
+// Secret returns the token, "" for none.
+func (f *TokenFlag) Secret() (string, error) {
+	text := cmp.Or(f.text, os.Getenv(f.program.EnvName("token")))
+	if text == "" {
+		return "", nil
+	}
+	secret, err := f.program.Token(text)
+	if err != nil {
+		return "", fmt.Errorf("--token: %w", err)
+	}
+	return secret, nil
 }

@@ -1,4 +1,4 @@
-package command
+package host
 
 import (
 	"cmp"
@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"os/user"
 	"path/filepath"
 	"slices"
@@ -19,25 +18,6 @@ import (
 
 	"github.com/baton-ha/baton/config"
 )
-
-// shareKeys gives the key files to the user of a unit, as each start of the unit does. So root may just copy a key
-// into the directory. If that fails, the attempt to read a key reports the reason.
-func (p *Program) shareKeys(ctx context.Context, s config.Service) {
-	if s.Unit != "" && os.Geteuid() == 0 {
-		_ = exec.CommandContext(ctx, "systemd-tmpfiles", "--create", p.Name+".conf").Run()
-	}
-}
-
-// refuseRoot returns an error if root is about to run the node of a unit that has a user of its own.
-func refuseRoot(c *config.Config) error {
-	s := c.Service()
-	info, err := os.Stat(existingDir(c.Paths().DataDir))
-	if name := s.Value("User"); name != "" && name != "root" && os.Geteuid() == 0 && err == nil &&
-		info.Sys().(*syscall.Stat_t).Uid != 0 {
-		return fmt.Errorf("root would leave files that the user %s cannot open: run `systemctl start %s`", name, s.Unit)
-	}
-	return nil
-}
 
 // usedPaths returns the existing files that a node reads, and the directories to which it writes.
 func usedPaths(file string, c *config.Config) (read, write []string) {
@@ -56,10 +36,11 @@ func usedPaths(file string, c *config.Config) (read, write []string) {
 	return read, write
 }
 
-// checkAccess returns an error if the unit of a node could not read its files, write to its directories or open its
-// ports. name replaces the user of the unit. It returns the user as whom it has checked, "" for the caller.
-func (p *Program) checkAccess(ctx context.Context, file string, c *config.Config, name string) (as string, err error) {
-	p.shareKeys(ctx, c.Service())
+// CheckAccess returns an error if the unit of a node could not read its files, write to its directories or open its
+// ports. It first calls [ShareKeys]. c is the config in file. A name that is not empty replaces the user of the unit.
+// CheckAccess returns the user as whom it has checked, "" for the caller.
+func CheckAccess(ctx context.Context, program, file string, c *config.Config, name string) (as string, err error) {
+	ShareKeys(ctx, program, c.Service())
 	read, write := usedPaths(file, c)
 	sandbox := checkSandbox(c, read, write)
 	as, err = checkUser(c, name, read, write)
@@ -107,7 +88,7 @@ func checkUser(c *config.Config, name string, read, write []string) (as string, 
 	}
 	for _, state := range stateDirs(s) { // systemd creates them, and gives those of another owner to the user
 		if info, err := os.Stat(state); err != nil || fmt.Sprint(info.Sys().(*syscall.Stat_t).Uid) != u.Uid {
-			write = slices.DeleteFunc(write, func(dir string) bool { return below(dir, state) })
+			write = slices.DeleteFunc(write, func(dir string) bool { return Below(dir, state) })
 		}
 	}
 	groups, _ := u.GroupIds() // without them the main group counts
@@ -139,8 +120,8 @@ func checkSandbox(c *config.Config, read, write []string) error {
 	var errs []error
 	bound := append(s.Words("BindPaths"), s.Words("BindReadOnlyPaths")...)
 	for _, path := range slices.Concat(read, write) {
-		if (enabled("ProtectHome") && below(path, "/home", "/root", "/run/user") ||
-			enabled("PrivateTmp") && below(path, "/tmp", "/var/tmp")) && !below(path, bound...) {
+		if (enabled("ProtectHome") && Below(path, "/home", "/root", "/run/user") ||
+			enabled("PrivateTmp") && Below(path, "/tmp", "/var/tmp")) && !Below(path, bound...) {
 			errs = append(errs, fmt.Errorf("%s sees no home or temporary directory: move %s", s.Unit, realPath(path)))
 		}
 	}
@@ -151,7 +132,7 @@ func checkSandbox(c *config.Config, read, write []string) error {
 	mustExist := s.Words("ReadWritePaths")
 	writable := slices.Concat(stateDirs(s), s.Words("ReadWritePaths"), s.Words("BindPaths"))
 	for _, dir := range write {
-		if s.Value("ProtectSystem") != "strict" || below(dir, writable...) {
+		if s.Value("ProtectSystem") != "strict" || Below(dir, writable...) {
 			continue
 		}
 		dir = realPath(dir)
@@ -197,8 +178,8 @@ func privilegedPort(c *config.Config) int {
 	return 0
 }
 
-// below reports whether path is one of dirs, or inside one. dirs may have the prefixes of systemd's lists of paths.
-func below(path string, dirs ...string) bool {
+// Below reports whether path is one of dirs, or inside one. dirs may have the prefixes of systemd's lists of paths.
+func Below(path string, dirs ...string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool {
 		rest, err := filepath.Rel(realPath(strings.TrimLeft(dir, "-+")), realPath(path))
 		return err == nil && filepath.IsLocal(rest)
@@ -208,7 +189,7 @@ func below(path string, dirs ...string) bool {
 // realPath returns the absolute form of a path, without links. The path need not exist.
 func realPath(path string) string {
 	path, _ = filepath.Abs(path)
-	existing := existingDir(path)
+	existing := ExistingDir(path)
 	resolved, _ := filepath.EvalSymlinks(existing)
 	return filepath.Join(cmp.Or(resolved, existing), strings.TrimPrefix(path, existing))
 }
@@ -241,19 +222,19 @@ func tryAccess(files, directories []string, dataDir string) error {
 		}
 	}
 	for _, dir := range directories {
-		f, err := os.CreateTemp(existingDir(dir), ".probe-*")
+		f, err := os.CreateTemp(ExistingDir(dir), ".probe-*")
 		if err == nil {
 			err = errors.Join(f.Close(), os.Remove(f.Name()))
 		}
 		if failed, ok := errors.AsType[*fs.PathError](err); ok {
-			errs = append(errs, fmt.Errorf("write to %s: %w", existingDir(dir), failed.Err))
+			errs = append(errs, fmt.Errorf("write to %s: %w", ExistingDir(dir), failed.Err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// existingDir returns dir, or the nearest directory above it that exists.
-func existingDir(dir string) string {
+// ExistingDir returns dir, or the nearest directory above it that exists.
+func ExistingDir(dir string) string {
 	for dir != filepath.Dir(dir) {
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 			break
@@ -261,38 +242,4 @@ func existingDir(dir string) string {
 		dir = filepath.Dir(dir)
 	}
 	return dir
-}
-
-// restoreOwner gives a file or directory that root has written to the user of the node, who could not open it
-// otherwise. That user is the owner of the directory at path, or else of the directory above it.
-func restoreOwner(path string) error {
-	if _, err := os.Lstat(path); err != nil || os.Geteuid() != 0 {
-		return nil //nolint:nilerr // nothing was written
-	}
-	done, err := giveToOwner(path, ".")
-	if !done {
-		_, err = giveToOwner(filepath.Dir(path), filepath.Base(path))
-	}
-	return err
-}
-
-// giveToOwner gives name and all that is in it to the owner of the directory dir, unless that is root. That user may
-// replace dir by a link meanwhile, so one handle serves for the owner and for the changes.
-func giveToOwner(dir, name string) (done bool, err error) {
-	root, err := os.OpenRoot(dir + "/") // with the slash a named pipe fails, instead of blocking
-	if err != nil {
-		return false, err
-	}
-	defer root.Close() //nolint:errcheck // only a handle
-	info, err := root.Stat(".")
-	if err != nil || info.Sys().(*syscall.Stat_t).Uid == 0 {
-		return false, err
-	}
-	owner := info.Sys().(*syscall.Stat_t)
-	return true, fs.WalkDir(root.FS(), name, func(name string, _ fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		return root.Lchown(name, int(owner.Uid), int(owner.Gid))
-	})
 }

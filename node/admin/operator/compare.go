@@ -1,4 +1,4 @@
-package command
+package operator
 
 import (
 	"context"
@@ -10,12 +10,13 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 )
 
-// comparison is how the files of a node differ from the running cluster.
-type comparison struct {
+// Comparison is how the files of a node differ from the running cluster.
+type Comparison struct {
 	// Compared are the other nodes that have answered.
 	Compared []string `json:"compared"`
 	// Differences do not keep the node from working. A rolling change of a setting has them.
@@ -25,16 +26,16 @@ type comparison struct {
 }
 
 // compareWithCluster compares the files of a processor with the other nodes that run.
-func (f *adminFlags) compareWithCluster(ctx context.Context, files *config.Node) comparison {
-	out := comparison{Compared: []string{}, Differences: []string{}}
-	answers, err := inspect[api.Settings](ctx, f, api.TopicSettings)
+func (n *Node) compareWithCluster(ctx context.Context, files *config.Node) Comparison {
+	out := Comparison{Compared: []string{}, Differences: []string{}}
+	answers, err := Inspect[api.Settings](ctx, n, api.TopicSettings)
 	if err != nil {
-		out.Differences = append(out.Differences, "not compared with the cluster: "+oneLine(err))
+		out.Differences = append(out.Differences, "not compared with the cluster: "+admin.OneLine(err))
 	}
 	cfg := withStoredPeers(files)
 	own := cfg.Settings(files.GossipKeys)
-	own.Genesis, _ = f.program.genesisHash(files.Genesis) // zero for a program without the first version
-	by := map[string][]string{}                           // the nodes that have each difference
+	own.Genesis, _ = n.Binary.GenesisHash(files.Genesis) // zero for a program without the first version
+	by := map[string][]string{}                          // the nodes that have each difference
 	fatal := map[string]bool{}
 	for _, a := range answers {
 		var texts []string

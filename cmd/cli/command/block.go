@@ -1,0 +1,94 @@
+package command
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/datadir"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// dirFlags select a data directory and the genesis of its chain.
+type dirFlags struct {
+	program                  *Program
+	dataDir, genesis, config string
+}
+
+func (f *dirFlags) add(cmd *cobra.Command, p *Program) {
+	f.program = p
+	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "data directory (default: the config's)")
+	cmd.Flags().StringVar(&f.genesis, "genesis", "", "genesis.json of the chain (default: the config's)")
+	addConfig(cmd, &f.config)
+	cmd.MarkFlagsOneRequired("genesis", "config")
+}
+
+// open loads the genesis and returns the data directory.
+func (f *dirFlags) open() (dir datadir.Dir, err error) {
+	dir = datadir.Dir{Binary: &f.program.Binary, Path: f.dataDir}
+	if dir.Genesis, err = f.program.OpenGenesis(f.genesis, f.config); err != nil {
+		return dir, err
+	}
+	if dir.Path != "" {
+		return dir, nil
+	}
+	if f.config == "" {
+		return dir, errors.New("no data directory: use --data-dir DIR or --config FILE")
+	}
+	cfg, err := f.program.Load(f.config)
+	if err != nil {
+		return dir, err
+	}
+	dir.Path = cfg.Paths().DataDir
+	return dir, nil
+}
+
+// warnOfTail names the blocks that no export has on stderr.
+func (p *Program) warnOfTail(cmd *cobra.Command, t datadir.Tail) {
+	if t.Unusable != nil {
+		cmd.PrintErrf("%s: warning: the newest blocks may be missing: %s\n", p.Program, oneLine(t.Unusable))
+	}
+	if t.Durable > t.Final {
+		cmd.PrintErrf("%s: warning: this node also has blocks %d to %d, which it does not know to be final; they may "+
+			"be acknowledged, and no export has them: keep the data directory until its cluster has a leader "+
+			"again, or give the directory to `%[1]s recover start`\n", p.Program, t.Final+1, t.Durable)
+	}
+}
+
+// transferResult is the JSON output of `block export` and `block import`.
+type transferResult struct {
+	File         string       `json:"file"`
+	ChainID      string       `json:"chain_id"`
+	From         block.Height `json:"from"`
+	To           block.Height `json:"to"`
+	Blocks       uint64       `json:"blocks"`
+	Transactions uint64       `json:"transactions"`
+	StateNodes   uint64       `json:"state_nodes"`
+	Bytes        int64        `json:"bytes,omitempty"`
+	Damaged      []string     `json:"damaged,omitempty"`
+}
+
+// printTransfer prints what an export or an import has done. damaged are the objects that an import has skipped.
+func printTransfer(cmd *cobra.Command, what, file string, s *archive.Summary, damaged []string, asJSON bool) error {
+	result := transferResult{
+		File: file, ChainID: s.ChainID, From: s.From, To: s.To, Blocks: s.Blocks, Transactions: s.Transactions,
+		StateNodes: s.Nodes, Bytes: s.Bytes, Damaged: damaged,
+	}
+	if s.Blocks == 0 && settings.IsBucketURL(file) {
+		return output.Result(cmd, asJSON, result, "%s: nothing new\n", file)
+	}
+	state := ""
+	if s.Nodes > 0 {
+		state = fmt.Sprintf(", the state of block %d", s.From)
+	}
+	if len(damaged) > 0 {
+		state += ", without damaged objects: " + strings.Join(damaged, ", ")
+	}
+	return output.Result(cmd, asJSON, result, "%s: %s blocks %d to %d of %s, %d transactions%s\n", file, what, s.From,
+		s.To, s.ChainID, s.Transactions, state)
+}

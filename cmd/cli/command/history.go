@@ -1,0 +1,49 @@
+package command
+
+import (
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/api"
+)
+
+func newHistoryCmd(p *Program) *cobra.Command {
+	var (
+		admin adminFlags
+		since time.Duration
+	)
+	cmd := &cobra.Command{
+		Use: "history", Short: "Show what has happened in the cluster", Args: cobra.NoArgs,
+		Long: "history prints one timeline of all nodes that answer: leaders with the gap and the reason, members\n" +
+			"that came, went, fell silent and returned, starts with their versions, pauses and recoveries. Each\n" +
+			"node keeps the newest 300 events of each kind in state_dir. Times are those of the nodes' clocks.\n" +
+			"The node of the config file need not run.",
+		Example: "  baton history --since 2h",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			entries, missing, err := admin.History(cmd.Context(), since)
+			if err != nil {
+				return err
+			}
+			return output.Result(cmd, admin.asJSON, map[string]any{"events": entries, "missing": missing}, "%s",
+				p.withName(historyText(entries, missing)))
+		},
+	}
+	admin.add(cmd, p)
+	cmd.Flags().DurationVar(&since, "since", 0, "show only the events of this last period, such as 24h")
+	return cmd
+}
+
+func historyText(entries []api.HistoryEntry, missing []string) string {
+	rows := [][]string{{"TIME (UTC)", "KIND", "EVENT"}}
+	for _, e := range entries {
+		text := e.Text
+		if e.Kind == "silent" || e.Kind == "returned" { // across a cut each side calls the other one silent
+			text += " (seen by " + strings.Join(e.SeenBy, ", ") + ")"
+		}
+		rows = append(rows, []string{time.UnixMilli(e.Time).UTC().Format("2006-01-02 15:04:05.000"), e.Kind, text})
+	}
+	return table(rows) + output.Lines("Without the records of ", missing)
+}

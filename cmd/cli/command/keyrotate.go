@@ -1,0 +1,131 @@
+package command
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/admin/operator"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// rotateFlags are the flags of `key rotate-processor`.
+type rotateFlags struct {
+	admin          adminFlags
+	roots          []string
+	request, grant string
+	force          bool
+}
+
+func newKeyRotateCmd(p *Program) *cobra.Command {
+	var f rotateFlags
+	cmd := &cobra.Command{
+		Use:   "rotate-processor [--root FILE]... | --request FILE | --grant FILE",
+		Short: "Replace the key that signs blocks", Args: cobra.NoArgs,
+		Long: "rotate-processor makes a new processor key on a running node, sends it to all members over the\n" +
+			"peer link, and switches to it with one block. Clients notice no pause. The nodes keep the key in\n" +
+			"state_dir; no config file changes.\n\n" +
+			"The present key permits the new one. After a leak the root key must do that: only then is the old\n" +
+			"key worthless. Give its file with --root, or keep it offline: --request writes a file without\n" +
+			"secrets, `baton key grant` signs that file where the root key is, and --grant uses it.",
+		Example: "  baton key rotate-processor --request request.json",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			req, err := f.prepare(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if f.request != "" {
+				return f.writeRequest(cmd, req)
+			}
+			req.Force = f.force
+			keys, err := f.admin.RotateProcessor(cmd.Context(), req)
+			if err != nil {
+				return err
+			}
+			now := keys.Keys[len(keys.Keys)-1]
+			return output.Result(cmd, f.admin.asJSON, keys, "%s signs from block %d on, granted by the %s key\n"+
+				"Earlier backups lack this key: run `%s backup` now.\n", now.PublicKey, now.From, now.GrantedBy, p.Name)
+		},
+	}
+	f.admin.add(cmd, p)
+	cmd.Flags().StringArrayVar(&f.roots, "root", nil, "file of a root key; repeat it until there is a quorum")
+	cmd.Flags().StringVar(&f.request, "request", "", "only make the key, and write a file for offline root keys")
+	cmd.Flags().StringVar(&f.grant, "grant", "", "file of --request that the root keys have signed")
+	cmd.Flags().BoolVar(&f.force, "force", false, "switch when a majority of the voters has the key, not all")
+	cmd.MarkFlagsMutuallyExclusive("request", "grant")
+	return cmd
+}
+
+// prepare returns the request of --grant or a new one, with the signatures of --root.
+func (f *rotateFlags) prepare(ctx context.Context) (req api.RotationRequest, err error) {
+	roots, err := f.admin.program.loadKeys(f.roots)
+	if err != nil {
+		return req, fmt.Errorf("--root: %w", err)
+	}
+	if f.grant != "" {
+		err = readJSONFile(f.grant, &req)
+	} else {
+		req, err = f.admin.PrepareRotation(ctx, len(roots) > 0 || f.request != "")
+	}
+	for _, key := range roots {
+		if err == nil {
+			err = operator.Grant(&req, key)
+		}
+	}
+	return req, err
+}
+
+func (f *rotateFlags) writeRequest(cmd *cobra.Command, req api.RotationRequest) error {
+	if err := writeJSONFile(f.request, req); err != nil {
+		return err
+	}
+	return output.Result(cmd, f.admin.asJSON, req, "%s asks for the key %s. Nothing has changed yet. Run\n"+
+		"  %[3]s key grant --key ROOT_KEY_FILE %[1]s    # where the root key is\n"+
+		"  %[3]s key rotate-processor --config %[4]s --grant %[1]s\n",
+		f.request, req.Grant.PublicKey, f.admin.program.Program, f.admin.ConfigFile)
+}
+
+func (p *Program) loadKeys(files []string) (keys []ed25519.PrivateKey, err error) {
+	for _, file := range files {
+		key, err := p.LoadKey(file)
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+func newKeyGrantCmd(p *Program) *cobra.Command {
+	var file string
+	cmd := &cobra.Command{
+		Use: "grant --key ROOT_KEY_FILE REQUEST", Short: "Permit a new processor key with a root key",
+		Args: cobra.ExactArgs(1),
+		Long: "grant adds the signature of a root key to a file of `baton key rotate-processor --request`. It\n" +
+			"needs no connection. The key that it names can sign the whole chain afterwards: compare it with\n" +
+			"the one that the request has printed.",
+		Example: "  baton key grant --key root1.json request.json",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var req api.RotationRequest
+			key, err := p.LoadKey(file)
+			if err := errors.Join(err, readJSONFile(args[0], &req)); err != nil {
+				return err
+			}
+			if err := operator.Grant(&req, key); err != nil {
+				return err
+			}
+			if err := writeJSONFile(args[0], req); err != nil {
+				return err
+			}
+			return output.Text(cmd, "granted: %s may sign chain %s (genesis %s); signatures in %s: %d\n",
+				req.Grant.PublicKey, req.ChainID, req.Genesis, args[0], len(req.Grant.Signatures))
+		},
+	}
+	flagset.AddKey(cmd, &file)
+	return cmd
+}

@@ -1,0 +1,99 @@
+package datadir
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/operator"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// Dir is a data directory, with the chain that it belongs to and the program that reads it.
+type Dir struct {
+	Binary  *operator.Binary
+	Path    string
+	Genesis *chain.Genesis
+}
+
+// OpenStopped opens the directory for reading. It returns [blockstore.ErrInUse] if a node runs in it.
+func (d Dir) OpenStopped(ctx context.Context) (*blockstore.Reader, error) {
+	if err := admin.CheckStopped(ctx, d.Path); err != nil {
+		return nil, err
+	}
+	return blockstore.OpenReader(nil, d.Path)
+}
+
+// StoredGenesis returns the hash of block 0 in the open directory, which must match the genesis file. A program that
+// cannot make the block compares what it can without the code, which is everything but the application's part of the
+// state.
+func (d Dir) StoredGenesis(r *blockstore.Reader) (block.Hash, error) {
+	if r.Empty() {
+		return block.Hash{}, errors.New("the directory has no chain")
+	}
+	stored, err := r.Block(0)
+	if err != nil {
+		return block.Hash{}, err
+	}
+	have := stored.Hash()
+	want, err := d.Binary.GenesisHash(d.Genesis)
+	if errors.Is(err, chain.ErrNoCode) {
+		executor, err := chain.New(d.Genesis, d.Binary.Apps...)
+		if err != nil {
+			return have, err
+		}
+		_, err = executor.AdoptGenesis(stored)
+		return have, err
+	}
+	if err == nil && have != want {
+		err = fmt.Errorf("the directory belongs to another chain: its genesis is %s, the genesis file's is %s", have,
+			want)
+	}
+	return have, err
+}
+
+// Signers returns the processor keys in the open directory. Damage that hides one shows when its blocks are verified.
+func (d Dir) Signers(r *blockstore.Reader) block.Signers {
+	signers, _ := archive.StoredSigners(r, d.Genesis.Signers(), r.Committed().Height)
+	return signers
+}
+
+// Tail is the end of a node's chain. The blocks above Final and up to Durable are on its disk, and are not known to be
+// final. No export has them, but a client may have got a receipt for them.
+type Tail struct {
+	Final, Durable block.Height
+	// Unusable is not nil if the newest blocks may be missing from the directory.
+	Unusable error
+}
+
+// TailOf returns the tail of a running node. It is zero if the node has a leader, because its durable blocks are final
+// a moment later then.
+func TailOf(s *api.Status) Tail {
+	if s.Leader != "" {
+		return Tail{}
+	}
+	return Tail{Final: s.Height, Durable: s.DurableHeight}
+}
+
+// Tail returns the tail of the directory, which may be in use.
+func (d Dir) Tail(ctx context.Context) (Tail, error) {
+	r, err := d.OpenStopped(ctx)
+	if errors.Is(err, blockstore.ErrInUse) {
+		s, err := admin.Status(ctx, d.Path)
+		if errors.Is(err, admin.ErrNoNode) {
+			return Tail{}, fmt.Errorf("%s is in use by a node that starts or stands by: stop it first", d.Path)
+		}
+		return TailOf(&s), err
+	}
+	if err != nil {
+		return Tail{}, err
+	}
+	_, durable, _ := r.Position()
+	tail := Tail{Final: r.Signed(), Durable: durable, Unusable: r.Unusable()}
+	return tail, r.Close()
+}

@@ -1,0 +1,126 @@
+package datadir
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/admin/archive"
+)
+
+// ExportFile writes an archive of a range of blocks to the file out. It writes a temporary file, and renames that when
+// it is complete and synced. It replaces an existing file only if the new archive has all its blocks.
+func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (s archive.Summary, err error) {
+	if out, err = regularTarget(out); err != nil {
+		return s, fmt.Errorf("--out: %w", err)
+	}
+	f, err := os.CreateTemp(filepath.Dir(out), filepath.Base(out)+".*.part")
+	if err != nil {
+		return s, fmt.Errorf("--out: %w", err)
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, os.Remove(f.Name()))
+		}
+	}()
+	s, err = d.export(ctx, f, r)
+	if err == nil {
+		err = checkReplaceable(out, f)
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return s, err
+	}
+	return s, os.Rename(f.Name(), out)
+}
+
+// regularTarget returns the file that a rename has to replace, so that neither a link nor a device is replaced.
+func regularTarget(path string) (string, error) {
+	if _, err := os.Lstat(path); errors.Is(err, os.ErrNotExist) {
+		return path, nil
+	}
+	info, err := os.Stat(path)
+	if err != nil {
+		return "", err
+	}
+	if !info.Mode().IsRegular() {
+		return "", fmt.Errorf("%s is not a regular file", path)
+	}
+	return filepath.EvalSymlinks(path)
+}
+
+// checkReplaceable returns an error if the file out has anything that the new archive lacks.
+func checkReplaceable(out string, newer io.ReaderAt) error {
+	if info, err := os.Stat(out); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
+		return nil
+	}
+	older, err := os.Open(out)
+	if err != nil {
+		return fmt.Errorf("--out: %w", err)
+	}
+	defer older.Close() //nolint:errcheck // only read from
+	if err := archive.Continues(io.NewSectionReader(newer, 0, math.MaxInt64), older); err != nil {
+		return fmt.Errorf("%s is not replaced: %w; keep it, and give --out another name", out, err)
+	}
+	return nil
+}
+
+// export writes an archive of the directory. If the directory is in use, the running node writes the archive.
+func (d Dir) export(ctx context.Context, f *os.File, r archive.Range) (s archive.Summary, err error) {
+	reader, err := d.OpenStopped(ctx)
+	if errors.Is(err, blockstore.ErrInUse) {
+		return exportRunning(ctx, f, d.Path, r)
+	}
+	if err != nil {
+		return s, err
+	}
+	defer func() { err = errors.Join(err, reader.Close()) }()
+	if _, err := d.StoredGenesis(reader); err != nil {
+		return s, fmt.Errorf("%s: %w", d.Path, err)
+	}
+	buf := bufio.NewWriterSize(f, 1<<20)
+	if s, err = archive.Export(ctx, buf, reader, d.Signers(reader), r); err != nil {
+		return s, err
+	}
+	return s, buf.Flush()
+}
+
+// exportRunning requests an archive from a running node. It reads the archive like an import, to detect that it is
+// incomplete.
+func exportRunning(ctx context.Context, f *os.File, dataDir string, r archive.Range) (archive.Summary, error) {
+	body, err := admin.Export(ctx, dataDir, uint64(r.From), uint64(r.To), r.State)
+	if err != nil {
+		return archive.Summary{}, err
+	}
+	defer body.Close() //nolint:errcheck // only read from
+	a, err := archive.NewReader(bufio.NewReaderSize(io.TeeReader(body, f), 1<<20))
+	if err != nil {
+		return archive.Summary{}, err
+	}
+	defer a.Close()
+	s := archive.Summary{Header: a.Header()}
+	for {
+		e, err := a.Next()
+		switch {
+		case errors.Is(err, io.EOF):
+			s.Bytes, err = f.Seek(0, io.SeekCurrent)
+			return s, err
+		case err != nil:
+			return s, fmt.Errorf("the node stopped sending (see its log): %w", err)
+		case e.Block == nil:
+			s.Nodes++
+		default:
+			s.Blocks++
+			s.Transactions += uint64(len(e.Block.Txs))
+		}
+	}
+}

@@ -1,0 +1,48 @@
+package datadir
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/host"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// Import fills an empty directory, or continues an interrupted import. genesis is the result of
+// [operator.Binary.GivenGenesis]. read passes the data to the importer, which verifies all of it.
+func (d Dir) Import(ctx context.Context, genesis block.Hash, read func(*archive.Importer) error,
+) (s archive.Summary, err error) {
+	executor, err := chain.New(d.Genesis, d.Binary.Apps...)
+	if err != nil {
+		return s, err
+	}
+	store, err := blockstore.Open(blockstore.Options{Dir: d.Path, Logger: zerolog.Nop()})
+	if err != nil {
+		return s, err
+	}
+	defer func() { err = errors.Join(err, store.Close(), host.RestoreOwner(d.Path)) }()
+	c := config.DefaultConfig()
+	im, err := archive.NewImporter(ctx, store, executor, c.Sections())
+	if err != nil {
+		return s, err
+	}
+	im.TrustGenesis(genesis)
+	if err := read(im); errors.Is(err, chain.ErrNondeterministic) {
+		return s, fmt.Errorf("%w: make one with `block export --state` on a running node", err)
+	} else if err != nil {
+		if im.Height() > 0 {
+			return s, fmt.Errorf("%w; %s has blocks up to %d: import a complete file of the same chain, "+
+				"or choose another directory",
+				err, d.Path, im.Height())
+		}
+		return s, err
+	}
+	return im.Finish() //nolint:contextcheck // its writes are not interrupted
+}

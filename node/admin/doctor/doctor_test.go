@@ -1,0 +1,37 @@
+package doctor
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+)
+
+func TestDoctorsJudgement(t *testing.T) {
+	marks := map[api.Level]string{api.LevelOK: "ok", api.LevelWarning: "WARN", api.LevelCritical: "FAIL"}
+	good := api.Path{To: "b", RTTMicros: 200, Large: true, DatagramsBack: true}
+	for want, change := range map[string]func(*api.Path){
+		"ok a -> b round trip 0.2 ms":                          func(*api.Path) {},
+		"FAIL b -> a UDP":                                      func(p *api.Path) { p.DatagramsBack = false },
+		"FAIL a -> b small packets":                            func(p *api.Path) { p.Large = false },
+		"FAIL a -> b TCP to the peer port":                     func(p *api.Path) { p.PeerError = "x" },
+		"ok timing raftify.performance should be at least 1":   func(p *api.Path) { p.RTTMicros = 31_000 },
+		"WARN timing raftify.performance should be at least 5": func(p *api.Path) { p.RTTMicros = 150_000 },
+	} {
+		var d Diagnosis
+		path := good
+		change(&path)
+		d.addPath("a", path)
+		d.recommend(300*time.Millisecond, 1)
+		if !slices.ContainsFunc(d.Findings, func(f Finding) bool {
+			return strings.HasPrefix(marks[f.Level]+" "+f.Subject+" "+f.Text, want)
+		}) {
+			t.Errorf("no %q in %+v", want, d.Findings)
+		}
+		if (d.Level == api.LevelOK) != strings.HasPrefix(want, "ok") {
+			t.Errorf("%s: level %s", want, d.Level)
+		}
+	}
+}

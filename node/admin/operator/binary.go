@@ -1,0 +1,215 @@
+package operator
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// Binary is the program that runs the nodes of a chain on this machine.
+type Binary struct {
+	config.Program
+	// Apps are the code versions of the application, newest first.
+	Apps []chain.App
+	// ModuleNames are the names of the optional modules that the program links, such as "s3".
+	ModuleNames []string
+}
+
+// MissingModule returns the error for a key, a flag or a URL that needs a module which the program lacks.
+func MissingModule(what, module string) error {
+	return fmt.Errorf("%s: this program was built without that module (package cmd/cli/%s)", what, module)
+}
+
+// NeedModule returns an error if a key or flag is used, and the program lacks its module.
+func (b *Binary) NeedModule(what, module string, used bool) error {
+	if used && !slices.Contains(b.ModuleNames, module) {
+		return MissingModule(what, module)
+	}
+	return nil
+}
+
+// Open is [config.Program.Open]. It also refuses a config with the section of a module that the program lacks.
+func (b *Binary) Open(path string) (*config.Node, error) {
+	cfg, err := b.Load(path)
+	if err != nil {
+		return nil, err
+	}
+	return b.openFiles(path, cfg)
+}
+
+// openFiles is Open for a config that is loaded already.
+func (b *Binary) openFiles(path string, cfg *config.Config) (*config.Node, error) {
+	files, err := b.OpenFiles(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(
+		b.NeedModule("bridges", "bridge", len(files.Config.Bridges) > 0),
+		b.NeedModule("index.database", "index", files.Database != ""),
+		b.NeedModule("backup.to", "s3", settings.IsBucketURL(files.Config.Backup.To)),
+		b.NeedModule("object_store", "s3", files.Config.ObjectStore != config.ObjectStore{}),
+	); err != nil {
+		return nil, fmt.Errorf("config %s: %w", path, err)
+	}
+	return files, nil
+}
+
+// OpenNode is [Binary.Open] for a node that is about to start. If the node has no chain yet, the processor key must
+// match the genesis file, and the program needs the code for the chain's first version or other nodes that have
+// block 0.
+func (b *Binary) OpenNode(file string) (*config.Node, error) {
+	n, err := b.Open(file)
+	if err != nil {
+		return nil, err
+	}
+	empty := !n.Config.HasData()
+	if _, err := b.Executor(n.Genesis); err != nil &&
+		(!errors.Is(err, chain.ErrNoCode) || empty && len(n.Config.Peer.Peers) < 2) {
+		return nil, fmt.Errorf("genesis %s: %w", n.Config.Paths().Genesis, err)
+	}
+	if !n.Config.Replica() && empty {
+		return n, n.CheckProcessorKey()
+	}
+	return n, nil
+}
+
+// OpenGenesis loads a genesis file, or the one that a config names. It returns nil without both.
+func (b *Binary) OpenGenesis(genesis, configFile string) (*chain.Genesis, error) {
+	if genesis == "" && configFile != "" {
+		cfg, err := b.Load(configFile)
+		if err != nil {
+			return nil, err
+		}
+		genesis = cfg.Paths().Genesis
+	}
+	if genesis == "" {
+		return nil, nil
+	}
+	return b.LoadGenesis(genesis)
+}
+
+// Executor returns an executor for a chain. It returns an error if the program has no code for the chain's version.
+func (b *Binary) Executor(g *chain.Genesis) (*chain.Executor, error) {
+	e, err := chain.New(g, b.Apps...)
+	if err == nil && !e.HasCode(g.ChainVersion) {
+		err = fmt.Errorf("%w: %q", chain.ErrNoCode, g.ChainVersion)
+		var have []string
+		for _, app := range b.Apps {
+			have = append(have, strconv.Quote(app.CodeVersion()))
+		}
+		return nil, fmt.Errorf("%w; this %s has %s", err, b.Program, strings.Join(have, ", "))
+	}
+	return e, err
+}
+
+// GenesisHash returns the hash of block 0. The error is [chain.ErrNoCode] if the program lacks the code of the chain's
+// first version.
+func (b *Binary) GenesisHash(g *chain.Genesis) (block.Hash, error) {
+	executor, err := b.Executor(g)
+	if err != nil {
+		return block.Hash{}, err
+	}
+	zero, _, err := executor.Genesis(nil)
+	if err != nil {
+		return block.Hash{}, err
+	}
+	return zero.Hash(), nil
+}
+
+// WhereGenesisIs is a hint for the users of a program that cannot compute the hash of block 0.
+const WhereGenesisIs = `which is "genesis" in /v1/status of each node`
+
+// GivenGenesis returns the hash of block 0 that a user gives as text, or zero for no text. A program without the code
+// of the chain's first version needs the text, and any other program compares it.
+func (b *Binary) GivenGenesis(g *chain.Genesis, text string) (block.Hash, error) {
+	_, err := b.Executor(g)
+	noCode := errors.Is(err, chain.ErrNoCode)
+	switch {
+	case err != nil && !noCode:
+		return block.Hash{}, err
+	case text == "" && noCode:
+		return block.Hash{}, fmt.Errorf("%w: use --genesis-hash with the hash of block 0, %s", err, WhereGenesisIs)
+	case text == "":
+		return block.Hash{}, nil
+	}
+	given, err := block.ParseHash(text)
+	if err != nil {
+		return given, fmt.Errorf("--genesis-hash: %w", err)
+	}
+	if noCode {
+		return given, nil
+	}
+	hash, err := b.GenesisHash(g)
+	if err == nil && given != hash {
+		err = fmt.Errorf("--genesis-hash is %s, but the genesis file's is %s", given, hash)
+	}
+	return given, err
+}
+
+// NodeConfig returns the settings of a node from its valid files. They have no logger.
+func NodeConfig(files *config.Node) node.Config {
+	c, paths := files.Config, files.Config.Paths()
+	cfg := node.DefaultConfig()
+	cfg.ID = c.ID
+	cfg.DataDir = paths.DataDir
+	cfg.StateDir = paths.StateDir
+	cfg.Genesis = files.Genesis
+	cfg.ProcessorKey = files.ProcessorKey
+	cfg.ProcessorKeyFrom = files.ProcessorKeyFrom
+	cfg.UpgradeTo = c.Upgrade.To
+	cfg.LeadLast = c.Lead == config.LeadLast
+	cfg.AppSection, cfg.AppKey = json.RawMessage(c.App), files.AppKey
+	cfg.Sections = c.Sections()
+	cfg.API.Certificate = files.TLS
+	cfg.API.ValidTokens = files.Tokens
+	cfg.Token = files.Token
+
+	r := &cfg.Raftify
+	r.ID = core.NodeID(c.ID)
+	r.Peers = c.GossipPeers()
+	r.BindAddr = c.Raftify.BindAddr
+	r.BindPort = c.Raftify.BindPort
+	r.AdvertiseAddr = c.Raftify.AdvertiseAddr
+	r.MaxNodes, r.Expect = c.Raftify.MaxNodes, c.Raftify.Expect
+	if len(files.GossipKeys) > 0 {
+		r.Encrypt, r.EncryptAlso = files.GossipKeys[0], files.GossipKeys[1:]
+	}
+	r.Performance = c.Raftify.Performance
+	r.DemoteAfter = c.Raftify.KickAfter.Std()
+	r.LogLevel = c.Raftify.LogLevel
+	timing := c.RaftTiming()
+	r.Timing = &timing
+
+	cfg.Peer.ID = c.ID
+	cfg.Peer.Listen = c.Peer.Listen
+	cfg.Peer.Key = files.NodeKey
+	cfg.Peer.QueueFrames = c.Limits.PeerQueue
+	for _, p := range c.Peer.Peers {
+		key, _ := config.ParsePublicKey(p.PublicKey)
+		if p.ID == c.ID && c.Peer.Advertise != "" {
+			p.Addr = c.Peer.Advertise
+		}
+		cfg.Peer.Peers = append(cfg.Peer.Peers, node.Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
+	}
+	return cfg
+}
+
+// withStoredPeers returns the settings of a node with the peers of its newest configuration: the config file does not
+// follow the changes of the members.
+func withStoredPeers(files *config.Node) node.Config {
+	cfg := NodeConfig(files)
+	if stored, err := cfg.PeersFile().Read(); err == nil { // `run` reports an unreadable file
+		cfg.Peer.Peers = stored.Contacts(cfg.Peer)
+	}
+	return cfg
+}

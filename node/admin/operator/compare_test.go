@@ -1,0 +1,26 @@
+package operator
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/baton-ha/baton/node/api"
+)
+
+// Another key of this node is fatal. Other members, keys of others and gossip keys are warnings.
+func TestDifferences(t *testing.T) {
+	own := api.Settings{GossipKeys: []string{"g"}, Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
+	other := api.Settings{GossipKeys: []string{"h"}, Peers: map[string]string{"a": "8", "b": "9", "d": "4"}}
+	got := map[string]bool{}
+	differences("a", &own, &other, got)
+	want := map[string]bool{
+		"a has the key 8, in peer.peers here 1":        true,
+		"b has the key 9, in peer.peers here 2":        false,
+		"c is no member, and is in peer.peers here":    false,
+		"d is a member, and is not in peer.peers here": false,
+		"the gossip key is another one":                false,
+	}
+	if !maps.Equal(got, want) || len(differences("a", &own, &own, got)) > 0 {
+		t.Errorf("%v", got)
+	}
+}

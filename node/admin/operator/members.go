@@ -1,0 +1,140 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// MemberChange is the result of [Node.ChangeMembers].
+type MemberChange struct {
+	// Members are the members after the change.
+	Members api.Members
+	// RemovedSelf is true if the node has removed itself. A removed node receives no further configuration, so Members
+	// is not valid then.
+	RemovedSelf bool
+}
+
+// ChangeMembers adds, promotes or removes a member, or lets this node leave. Without req.Force it refuses to take away
+// a vote that the cluster needs. If awaitVote is not 0, it waits so long until the member votes and answers.
+func (n *Node) ChangeMembers(ctx context.Context, req api.MemberRequest, awaitVote time.Duration,
+) (MemberChange, error) {
+	var own api.Status
+	if err := n.Call(ctx, http.MethodGet, "/status", nil, &own); err != nil {
+		return MemberChange{}, err
+	}
+	takesVote := req.Op == api.MemberRemove || req.Op == api.MemberLeave
+	if takesVote && !req.Force {
+		if err := n.checkLoss(ctx, cmp.Or(req.ID, own.ID)); err != nil {
+			return MemberChange{}, err
+		}
+	}
+	var members api.Members
+	err := n.Call(ctx, http.MethodPost, "/members", req, &members)
+	removesSelf := req.Op == api.MemberRemove && req.ID == own.ID && own.Leader != ""
+	if removesSelf && (err == nil || !admin.Rejected(err) && n.lockedOut(ctx)) {
+		return MemberChange{RemovedSelf: true}, nil
+	}
+	if err == nil && awaitVote > 0 {
+		members, err = n.awaitVote(ctx, req.ID, awaitVote)
+	}
+	return MemberChange{Members: members}, err
+}
+
+// checkLoss refuses to take a vote away if the other voters could not go on. The leader also checks that they answer.
+func (n *Node) checkLoss(ctx context.Context, id string) error {
+	_, err := n.AwaitSafe(ctx, SettleTime, func(view *api.Cluster) error {
+		if _, member := MemberOf(view, id); !member || health.CountVoters(view).All <= 2 {
+			return nil // the leader explains these cases
+		}
+		if err := health.MayRemove(view, id); err != nil {
+			return fmt.Errorf("without %s there would be no majority: %w", id, err)
+		}
+		return nil
+	})
+	return err
+}
+
+// lockoutTime is how long a removed node may take to notice its removal.
+const lockoutTime = 15 * time.Second
+
+// lockedOut waits until the node reports that it is removed. The leader closes the connection to a removed node, so
+// that node may get no answer to its own request.
+func (n *Node) lockedOut(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, lockoutTime)
+	defer cancel()
+	for range wait.Ticks(ctx, PollInterval, nil) {
+		var own api.Status
+		_ = n.Call(ctx, http.MethodGet, "/status", nil, &own) // the next tick retries
+		if _, removed := health.Find(own.Problems, api.ReasonRemoved); removed {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitVote polls the members until the member id is a voter, and answers.
+func (n *Node) awaitVote(ctx context.Context, id string, limit time.Duration) (api.Members, error) {
+	for end := time.Now().Add(limit); ; {
+		var members api.Members
+		switch err := n.Call(ctx, http.MethodGet, "/members", nil, &members); {
+		case err != nil, Votes(members, id) && !Silent(members, id):
+			return members, err
+		case !time.Now().Before(end):
+			return members, fmt.Errorf(
+				"%s does not vote after %v; the cluster continues to try. Check that the node runs, and its log",
+				id, limit)
+		case !wait.Sleep(ctx, PollInterval):
+			return members, ctx.Err()
+		}
+	}
+}
+
+// Votes reports whether id is a voter.
+func Votes(m api.Members, id string) bool {
+	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && x.Voter })
+}
+
+// Silent reports whether id is a member that does not answer.
+func Silent(m api.Members, id string) bool {
+	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && !x.Alive })
+}
+
+// WriteNewNode writes the files of a new node, with the members and the keys that the node of opts.Like has stored.
+func (b *Binary) WriteNewNode(opts config.JoinOptions) (*config.JoinResult, error) {
+	cfg, err := b.Load(opts.Like)
+	if err != nil {
+		return nil, err
+	}
+	like := NodeConfig(&config.Node{Config: cfg})
+	stored, err := like.PeersFile().Newest(like.DataDir, like.Peer.Peers)
+	if err != nil {
+		return nil, err
+	}
+	for _, x := range stored.Peers {
+		if x.ID == cfg.ID {
+			x.Peer, x.Gossip = like.Peer.Self().Addr, cfg.Raftify.Gossip()
+		}
+		if !x.Removed && x.Gossip != "" {
+			opts.Peers = append(opts.Peers, config.Peer{ID: x.ID, Addr: x.Peer, PublicKey: x.Key.String()})
+			opts.PeerList = append(opts.PeerList, x.Gossip)
+		}
+	}
+	if keyring.Stored(blockstore.Disk(), like.StateDir, cfg.ID) { // otherwise no passphrase is needed
+		if opts.ProcessorKey, _, err = b.PresentKeyFile(opts.Like); err != nil {
+			return nil, err
+		}
+	}
+	return b.Join(opts)
+}

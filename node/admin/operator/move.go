@@ -1,0 +1,57 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// Move gives the node another host, in the cluster's configuration and then in its config file. The operator restarts
+// it there. If the node does not run, only the file changes, and running is false: Move must then be repeated after the
+// start. With force the chain may stall during the restart, and the name of the host need not exist yet.
+func (n *Node) Move(ctx context.Context, host string, force bool) (move *config.Move, running bool, err error) {
+	if move, err = n.Binary.PlanMove(n.ConfigFile, host); err != nil {
+		return nil, false, err
+	}
+	if !force {
+		if _, err := net.DefaultResolver.LookupHost(ctx, host); err != nil {
+			return nil, false, fmt.Errorf("%s is not moved: %w; use --force if the name will exist later", move.ID, err)
+		}
+	}
+	err = n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status))
+	if err == nil {
+		err = n.announceMove(ctx, move, force)
+	}
+	if err != nil && !errors.Is(err, admin.ErrNoNode) {
+		return nil, false, fmt.Errorf("%s is not moved: %w", move.ID, err)
+	}
+	return move, err == nil, move.Write()
+}
+
+// announceMove checks that the node may stop, and gives its new addresses to all members.
+func (n *Node) announceMove(ctx context.Context, move *config.Move, force bool) error {
+	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error {
+		if err := health.MayStop(c, move.ID); err != nil && !force {
+			return fmt.Errorf("%w; use --force if the chain may stall meanwhile", err)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	// In these cases the node announces the address at its start. To add a member that has left would return its vote.
+	m, _ := MemberOf(c, move.ID)
+	if m.Held || c.Leader == "" || c.Leader == m.ID && health.CountVoters(c).Alive() == 1 {
+		return nil
+	}
+	return n.readmit(ctx, c, api.MemberRequest{
+		Op: api.MemberAdd, ID: move.ID, Key: move.PublicKey, Addr: move.Gossip, PeerAddr: move.Peer,
+	})
+}

@@ -1,0 +1,154 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// ReinitOptions are the options of [Node.Reinit].
+type ReinitOptions struct {
+	// Force skips the question whether the cluster needs the data.
+	Force bool
+	// Delete deletes the content of the data directory, instead of moving the directory aside.
+	Delete bool
+}
+
+// Reinit leaves a stopped node with an empty data directory, so that it fetches the chain at its next start. It first
+// asks the other members whether they have a leader, a majority and all blocks without this node. It returns the data
+// directory, and the new path of the old one, which is "" with Delete.
+func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (dir, kept string, err error) {
+	cfg, err := n.Binary.Load(n.ConfigFile)
+	if err != nil {
+		return "", "", err
+	}
+	dir, err = filepath.EvalSymlinks(cfg.Paths().DataDir)
+	if err != nil {
+		return "", "", fmt.Errorf("data_dir: %w; without that directory the node begins again by itself", err)
+	}
+	lock, err := lockStopped(ctx, dir)
+	if err != nil {
+		return "", "", err
+	}
+	defer lock.Close() //nolint:errcheck // only a lock
+	if !opts.Force && !cfg.Replica() {
+		if err := n.checkDataUnneeded(ctx, cfg.ID); err != nil {
+			return "", "", err
+		}
+	}
+	precious := append(cfg.Files(), cfg.Paths().StateDir, n.ConfigFile)
+	// An index may have blocks that all nodes have pruned, and payments that a webhook has not received.
+	index, err := cfg.SQLiteFile()
+	if err != nil {
+		return "", "", fmt.Errorf("the data directory stays, because it may have the index: %w", err)
+	}
+	if _, err := os.Stat(index); err == nil {
+		precious = append(precious, index)
+	}
+	kept, err = emptyDir(dir, opts.Delete, precious...)
+	return dir, kept, err
+}
+
+// lockStopped locks the data directory of a stopped node, so that the node cannot start meanwhile.
+func lockStopped(ctx context.Context, dir string) (lock io.Closer, err error) {
+	if err = admin.CheckStopped(ctx, dir); err == nil {
+		lock, err = blockstore.Lock(dir)
+	}
+	switch {
+	case errors.Is(err, blockstore.ErrInUse):
+		return nil, fmt.Errorf("%s: %w: stop the node first", dir, blockstore.ErrInUse)
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w", dir, err)
+	}
+	return lock, nil
+}
+
+// checkDataUnneeded returns an error with advice unless the cluster can do without the data of the member id.
+func (n *Node) checkDataUnneeded(ctx context.Context, id string) error {
+	_, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error { return mayBeginAgain(c, id) })
+	switch {
+	case errors.Is(err, errPaused):
+		return fmt.Errorf("the data directory stays: %w", err)
+	case err != nil:
+		return fmt.Errorf("the data directory stays, because the cluster may need it: %w; if the majority is lost "+
+			"use `%s recover`, and --force only if the directory has no value", err, n.Binary.Name)
+	}
+	return nil
+}
+
+// errPaused is returned when a member cannot begin again because of a pause.
+var errPaused = errors.New("no node can join during the pause")
+
+// mayBeginAgain returns nil if a member may lose its data directory, and can join again with an empty one.
+func mayBeginAgain(c *api.Cluster, id string) error {
+	if err := health.MayStop(c, id); err != nil {
+		return err
+	}
+	switch {
+	case c.Leader == "":
+		return errors.New("the cluster has no leader")
+	case c.PausedUntil > 0:
+		return fmt.Errorf("%w, until %s: resume first", errPaused, health.Date(c.PausedUntil))
+	case !slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool {
+		return m.ID != id && m.Alive && !m.Empty && !m.Backfilling
+	}):
+		return errors.New("all other members still fetch old blocks, so it may have the only copy of them")
+	}
+	return nil
+}
+
+// emptyDir leaves an empty directory at dir, and returns where the old one is, "" if it is deleted. The paths in
+// precious must not be in dir.
+func emptyDir(dir string, remove bool, precious ...string) (kept string, err error) {
+	info, err := os.Stat(dir)
+	if err != nil {
+		return "", err
+	}
+	for _, path := range precious {
+		if path == "" {
+			continue
+		}
+		resolved, _ := filepath.EvalSymlinks(path) // "" for a path that does not exist
+		for at, _ := filepath.Abs(cmp.Or(resolved, path)); at != filepath.Dir(at); at = filepath.Dir(at) {
+			if other, err := os.Stat(at); err == nil && os.SameFile(info, other) {
+				return "", fmt.Errorf("the data directory %s also has %s: move that elsewhere first", dir, path)
+			}
+		}
+	}
+	if remove {
+		entries, err := os.ReadDir(dir)
+		for _, e := range entries {
+			if e.Name() != "lost+found" {
+				err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+			}
+		}
+		return "", err
+	}
+	kept = dir + ".old-" + time.Now().UTC().Format("20060102-150405")
+	for n, first := 2, kept; ; n++ {
+		if _, err := os.Lstat(kept); err != nil {
+			break
+		}
+		kept = fmt.Sprint(first, "-", n)
+	}
+	if err := os.Rename(dir, kept); err != nil {
+		return "", fmt.Errorf("%w; for a mount point use --delete", err)
+	}
+	if err := os.Mkdir(dir, info.Mode().Perm()); err != nil && !errors.Is(err, fs.ErrExist) {
+		return kept, err
+	}
+	return kept, config.KeepOwner(dir, info)
+}

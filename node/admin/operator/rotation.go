@@ -1,0 +1,74 @@
+package operator
+
+import (
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/keyring"
+)
+
+// PrepareRotation makes a new processor key on the running node, and returns the request for its use. The present
+// processor key has signed that request, unless forRoot is true. Then the root keys must sign it with [Grant].
+func (n *Node) PrepareRotation(ctx context.Context, forRoot bool) (req api.RotationRequest, err error) {
+	err = n.Call(ctx, http.MethodPost, "/keys/prepare", api.PrepareRequest{Root: forRoot}, &req)
+	return req, err
+}
+
+// Grant adds the signature of a root key to a request. It refuses one that would outrank those of the next days: the
+// serial is the time of the request.
+func Grant(req *api.RotationRequest, root ed25519.PrivateKey) error {
+	if key := block.KeyOf(root); !slices.Contains(req.Roots, key) {
+		return fmt.Errorf("%s is no root key of the chain %s", key, req.ChainID)
+	}
+	if now, serial := time.Now(), req.Grant.Serial; serial > uint64(now.Add(24*time.Hour).Unix()) {
+		return fmt.Errorf("the request's serial %d is more than a day after this machine's time, %d: check the "+
+			"clocks, and whether the node is hacked", serial, now.Unix())
+	}
+	req.Grant.Sign(req.Genesis, root)
+	return nil
+}
+
+// RotateProcessor switches the chain to the processor key of a signed request. It returns all keys of the chain; the
+// last one is that of the request.
+func (n *Node) RotateProcessor(ctx context.Context, req api.RotationRequest) (api.Keys, error) {
+	var keys api.Keys
+	if err := n.Call(ctx, http.MethodPost, "/keys/rotate", req, &keys); err != nil {
+		return keys, err
+	}
+	if key := req.Grant.PublicKey; len(keys.Keys) == 0 || keys.Keys[len(keys.Keys)-1].PublicKey != key {
+		return keys, fmt.Errorf("the key %s has been replaced since: make a new request", key)
+	}
+	return keys, nil
+}
+
+// OpenKeyRing loads the files of a processor, and its processor keys.
+func (b *Binary) OpenKeyRing(configFile string) (*config.Node, *keyring.Ring, error) {
+	files, err := b.Open(configFile)
+	if err != nil {
+		return nil, nil, err
+	}
+	if files.Config.Replica() {
+		return nil, nil, fmt.Errorf("%s is a replica and has no keys: use the config of a processor", files.Config.ID)
+	}
+	ring, err := keyring.Open(NodeConfig(files).KeyRing())
+	return files, ring, err
+}
+
+// PresentKeyFile returns the content of a file with the newest processor key of a node, and the public key. The content
+// is encrypted if the node's own file is.
+func (b *Binary) PresentKeyFile(configFile string) ([]byte, block.Key, error) {
+	files, ring, err := b.OpenKeyRing(configFile)
+	if err != nil {
+		return nil, block.Key{}, err
+	}
+	key, from := ring.Present()
+	data, err := files.Config.ProtectLike(files.Config.Paths().ProcessorKey, config.EncodeProcessorKey(key, from))
+	return data, block.KeyOf(key), err
+}

@@ -1,0 +1,156 @@
+package operator
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// Trust has the values that a block or a proof is verified against. Unknown ones are zero.
+type Trust struct {
+	Signers *block.Signers
+	ChainID string
+	Genesis block.Hash
+}
+
+// OpenTrust returns the values of a genesis file, or of the one that a config names. hash is the hash of block 0 in
+// hex. Each argument may be empty.
+func (b *Binary) OpenTrust(genesis, configFile, hash string) (t Trust, err error) {
+	g, err := b.OpenGenesis(genesis, configFile)
+	if err != nil {
+		return t, err
+	}
+	if g != nil {
+		t = Trust{Signers: new(g.Signers()), ChainID: g.ChainID}
+	}
+	switch {
+	case g != nil && hash != "":
+		t.Genesis, err = b.GivenGenesis(g, hash)
+	case g != nil:
+		if t.Genesis, err = b.GenesisHash(g); errors.Is(err, chain.ErrNoCode) {
+			err = nil // the hash stays unknown
+		}
+	case hash != "":
+		if t.Genesis, err = block.ParseHash(hash); err != nil {
+			err = fmt.Errorf("--genesis-hash: %w", err)
+		}
+	}
+	return t, err
+}
+
+// checkChain compares the chain that a block or a proof names with the known values.
+func (t Trust) checkChain(id string, genesis block.Hash) error {
+	if t.ChainID != "" && t.ChainID != id || !t.Genesis.IsZero() && t.Genesis != genesis {
+		return fmt.Errorf("%w: %q with genesis block %s", api.ErrOtherChain, id, genesis)
+	}
+	return nil
+}
+
+// CheckBlock verifies b's hash, and its signature and chain as far as they are known. Genesis has no signature.
+func (t Trust) CheckBlock(ctx context.Context, c *client.Client, b *client.Block) error {
+	if _, err := b.Recompute(); err != nil {
+		return err
+	}
+	if t.Signers != nil && b.Height > 0 {
+		if err := c.VerifyBlock(ctx, b); err != nil {
+			return err
+		}
+	}
+	return t.checkChain(b.ChainID, b.ChainGenesis())
+}
+
+// Proven is what a valid proof shows.
+type Proven struct {
+	OK        bool         `json:"ok"`
+	ChainID   string       `json:"chain_id"`
+	Genesis   block.Hash   `json:"genesis"`
+	Height    block.Height `json:"height"`
+	BlockHash block.Hash   `json:"block_hash"`
+	Key       api.Hex      `json:"key"`
+	Present   bool         `json:"present"`
+	Value     api.Hex      `json:"value"`
+	// Account is set if the answer was that for an account.
+	Account *api.Account `json:"account,omitempty"`
+}
+
+// VerifyProof verifies the proof in an answer of the API, and compares the rest of the answer with it. t.Signers must
+// be known.
+func (t Trust) VerifyProof(data []byte, keys KeysFile) (*Proven, error) {
+	p, account, entry, err := api.ReadProof(data)
+	switch {
+	case err != nil:
+		return nil, err
+	case account != nil:
+		err = client.CheckAccount(account)
+	case entry != nil:
+		err = entry.Check()
+	}
+	if err != nil {
+		return nil, err
+	}
+	// The rotations of another chain would only be called invalid.
+	if err := t.checkChain(p.Header.ChainID, p.ChainGenesis()); err != nil && len(p.Rotations) > 0 {
+		return nil, err
+	}
+	signers, err := keys.Merge(*t.Signers, p.ChainGenesis())
+	if err != nil {
+		return nil, err
+	}
+	err = p.Verify(p.ChainGenesis(), signers)
+	// Block 0 is not signed, but its hash may be known.
+	if err == nil || errors.Is(err, api.ErrUnsigned) && p.Header.Height == 0 && !t.Genesis.IsZero() {
+		err = t.checkChain(p.Header.ChainID, p.ChainGenesis())
+	}
+	if err != nil {
+		return nil, err
+	}
+	if account != nil {
+		account.Proof = nil
+	}
+	return &Proven{
+		OK: true, ChainID: p.Header.ChainID, Height: p.Header.Height, BlockHash: p.BlockHash, Key: p.Key,
+		Genesis: p.ChainGenesis(), Present: p.Present, Value: p.Value, Account: account,
+	}, nil
+}
+
+// KeysFile is the path of a file with an answer of /v1/keys, or "" for none. It shows rotations of the processor key
+// that a proof or a data directory may not have.
+type KeysFile string
+
+// Rotations returns the unverified rotations of the file.
+func (f KeysFile) Rotations() ([]block.Rotation, error) {
+	var keys api.Keys
+	if f == "" {
+		return nil, nil
+	}
+	data, err := os.ReadFile(string(f))
+	if err == nil {
+		err = json.Unmarshal(data, &keys)
+	}
+	if err == nil && len(keys.Keys) == 0 {
+		err = fmt.Errorf("%s is no answer of /v1/keys", f)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("--keys: %w", err)
+	}
+	return keys.Rotations(), nil
+}
+
+// Merge verifies the rotations of the file, and returns the newer of the two lists.
+func (f KeysFile) Merge(signers block.Signers, genesis block.Hash) (block.Signers, error) {
+	rotations, err := f.Rotations()
+	if err != nil {
+		return signers, err
+	}
+	if signers, err = signers.Merge(genesis, rotations); err != nil {
+		err = fmt.Errorf("--keys: %w", err)
+	}
+	return signers, err
+}

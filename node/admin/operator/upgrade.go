@@ -1,0 +1,62 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// Upgrade sends a request about upgrades: GET without a body, or POST with an [api.UpgradeRequest]. It returns the
+// versions of the chain and the open proposal.
+func (n *Node) Upgrade(ctx context.Context, method string, in any) (u api.Upgrade, err error) {
+	return u, n.Call(ctx, method, "/upgrade", in, &u)
+}
+
+// AwaitVersion waits until the chain has made its first block with a version, for at most limit. now is the newest
+// answer of [Node.Upgrade]. AwaitVersion fails if the proposal is canceled or replaced.
+func (n *Node) AwaitVersion(ctx context.Context, now api.Upgrade, version string,
+	limit time.Duration,
+) (api.Upgrade, error) {
+	deadline := time.Now().Add(limit)
+	for {
+		switch p := now.Proposal; {
+		case p == nil && now.ChainVersion == version:
+			return now, nil
+		case p == nil || p.Version != version:
+			return now,
+				fmt.Errorf("version %s is not proposed any more: somebody has canceled or replaced the proposal",
+					version)
+		case !time.Now().Before(deadline):
+			return now, fmt.Errorf("the chain does not run %s after %v, and the proposal stays: %s", version, limit,
+				upgradeWaitsFor(p))
+		case !wait.Sleep(ctx, PollInterval):
+			return now, ctx.Err()
+		}
+		next, err := n.Upgrade(ctx, http.MethodGet, nil)
+		if err != nil {
+			return now, err
+		}
+		now = next
+	}
+}
+
+// upgradeWaitsFor describes in one line what a proposal waits for.
+func upgradeWaitsFor(p *api.UpgradeProposal) string {
+	if p.Phase == api.PhaseConfirming {
+		return fmt.Sprintf("it is confirmed by %d of %d listeners and %d of %d approvers", p.Listeners.Have,
+			p.Listeners.Need, p.Approvers.Have, p.Approvers.Need)
+	}
+	if len(p.Missing) == 0 {
+		return "all nodes are ready"
+	}
+	parts := make([]string, len(p.Missing))
+	for i, m := range p.Missing {
+		parts[i] = fmt.Sprintf("%s is not ready: %s", m.ID, m.Why)
+	}
+	return strings.Join(parts, "; ")
+}

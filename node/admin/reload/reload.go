@@ -1,0 +1,159 @@
+// Package reload applies a changed config to a running node. [config.Reloadable] lists the keys that can change; all
+// other changes are only reported, and take effect at the next start.
+package reload
+
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin/operator"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// Node has the settings that both a *node.Node and a *node.Replica can change while they run.
+type Node interface {
+	SetRateLimit(perSecond, burst int)
+	SetTokens(tokens settings.Tokens)
+	SetCertificate(cert tls.Certificate) error
+}
+
+// Log is the log of the node's process. It is the processLog of cmd/cli/command.
+type Log interface {
+	// SetLevel applies a valid value of log.level.
+	SetLevel(level string)
+}
+
+// Reloader remembers the settings with which a node runs. It is not safe for concurrent use.
+type Reloader struct {
+	binary *operator.Binary
+	file   string
+	log    Log
+	values map[string]string // by key; those that need a restart keep their old values
+	files  config.Node       // as at the start, except for GossipKeys, Tokens and TLS
+}
+
+// New returns the reloader of a node that was started with files, which were read from the config file at path.
+func New(b *operator.Binary, path string, files *config.Node, log Log) *Reloader {
+	return &Reloader{binary: b, file: path, log: log, values: files.Config.Values(), files: *files}
+}
+
+// Apply reads the node's files again, and applies the changed settings to the running node n. It returns the applied
+// keys, and those that need a restart. Invalid files change nothing.
+func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
+	none := api.Reloaded{Changed: []string{}, Restart: []string{}}
+	next, err := r.binary.Open(r.file)
+	if err != nil {
+		return none, err
+	}
+
+	// From here on, invalid files cause no more errors. Settings that cannot change now need a restart.
+	d := r.compare(next)
+	c := next.Config
+	if d.take("log.level") {
+		r.log.SetLevel(c.Log.Level)
+	}
+	if processor, ok := n.(*node.Node); ok {
+		if err := r.applyToProcessor(processor, d, next); err != nil {
+			return none, err
+		}
+	}
+	d.take("backup", "object_store") // each command that uses them reads the file
+	if d.take("api.rate_limit", "api.rate_burst") {
+		n.SetRateLimit(c.API.RateLimit, c.API.RateBurst)
+	}
+	if d.take("api.auth") {
+		n.SetTokens(next.Tokens)
+		r.files.Tokens = next.Tokens
+	}
+	if next.TLS != nil && r.files.TLS != nil && !reflect.DeepEqual(next.TLS.Certificate, r.files.TLS.Certificate) {
+		if err := n.SetCertificate(*next.TLS); err != nil {
+			return none, err
+		}
+		r.files.TLS = next.TLS
+		d.open["api.tls_cert"] = true
+		d.take("api.tls_cert", "api.tls_key")
+	}
+	slices.Sort(d.taken)
+	done := api.Reloaded{Changed: d.taken, Restart: append([]string{}, slices.Sorted(maps.Keys(d.open))...)}
+	for _, v := range r.binary.Variables(c) {
+		if v.Key != "" {
+			done.Overridden = append(done.Overridden, v.Name)
+		}
+	}
+	return done, nil
+}
+
+// applyToProcessor applies the settings that only a processor can change.
+func (r *Reloader) applyToProcessor(n *node.Node, d *difference, next *config.Node) error {
+	cfg := operator.NodeConfig(next)
+	if d.open["peer.peers"] || d.open["raftify.peer_list"] {
+		if err := n.SetPeers(cfg.Peer.Peers, cfg.Raftify.Peers); err == nil {
+			d.take("peer.peers", "raftify.peer_list")
+		} else if !errors.Is(err, node.ErrOtherPeers) {
+			return err
+		}
+	}
+	const encrypt = "raftify.encrypt"
+	if reflect.DeepEqual(next.GossipKeys, r.files.GossipKeys) {
+		delete(d.open, encrypt) // the same keys, maybe in another form
+	} else if d.open[encrypt] = true; len(next.GossipKeys) > 0 && n.SetGossipKeys(next.GossipKeys) == nil {
+		r.files.GossipKeys = next.GossipKeys
+		d.take(encrypt)
+	}
+	if d.take("limits.chain_bytes", "limits.chain_burst") {
+		n.SetChainLimit(cfg.Limits.ChainBytes, cfg.Limits.ChainBurst)
+	}
+	if d.take("sync.rate") {
+		n.SetSyncRate(cfg.Sync.Rate)
+	}
+	if d.take("upgrade.to") {
+		n.SetUpgradeTo(cfg.UpgradeTo)
+	}
+	return nil
+}
+
+// difference has the keys in which the files differ from the running node.
+type difference struct {
+	current, next map[string]string
+	open          map[string]bool // not applied
+	taken         []string
+}
+
+func (r *Reloader) compare(next *config.Node) *difference {
+	d := &difference{current: r.values, next: next.Config.Values(), taken: []string{}, open: map[string]bool{
+		"keys.node":      !bytes.Equal(next.NodeKey, r.files.NodeKey),
+		"keys.app":       !bytes.Equal(next.AppKey, r.files.AppKey),
+		"keys.processor": !bytes.Equal(next.ProcessorKey, r.files.ProcessorKey),
+		"keys.token":     next.Token != r.files.Token,
+		"api.auth":       !reflect.DeepEqual(next.Tokens, r.files.Tokens),
+		"genesis_file":   !reflect.DeepEqual(next.Genesis, r.files.Genesis),
+	}}
+	for key, value := range d.next {
+		d.open[key] = d.open[key] || d.current[key] != value
+	}
+	maps.DeleteFunc(d.open, func(_ string, differs bool) bool { return !differs })
+	return d
+}
+
+// take records the keys or whole sections as applied, and reports whether one of them has changed. It takes only keys
+// of [config.Reloadable], from which the reference page is made, too.
+func (d *difference) take(names ...string) (changed bool) {
+	for _, key := range config.Reloadable() {
+		section, _, _ := strings.Cut(key, ".")
+		if d.open[key] && (slices.Contains(names, key) || slices.Contains(names, section)) {
+			delete(d.open, key)
+			d.current[key] = d.next[key]
+			d.taken = append(d.taken, key)
+			changed = true
+		}
+	}
+	return changed
+}
