@@ -164,7 +164,7 @@ validator-test: ## a validator on three machines of a real CometBFT testnet, wit
 
 ##@ More benchmarks (flags: BENCHFLAGS)
 
-bench-failover: ## time without service after the leader is killed, compared with etcd
+bench-failover: ## the longest wait of any client in a fault, under load, compared with etcd
 bench-handover: ## time without service during a leadership transfer, compared with etcd
 bench-busy: ## leader changes beside four programs that never sleep
 bench-sync: ## fast sync: the time until an empty node is ready, compared with a plain copy

@@ -29,10 +29,11 @@
 //
 // # Other measurements
 //
-// `bench failover` kills the leader repeatedly. It reports the time until another node acknowledges a transaction that
-// was sent to it after the kill. --how selects the kind of kill: only the worker process, all processes, a freeze of
-// all processes as if the host had lost power, or an orderly stop. An embedded etcd runs in the same rounds, by default
-// with short timeouts. --timing and --etcd-timing set the heartbeat and the election timeout of each system.
+// `bench failover` causes faults in clusters of three and five nodes, under half of their peak load. It reports the
+// longest time that any client waited for one write, the errors that clients got, and the changes of leader without a
+// fault. The clients use baton's client library with its defaults. An embedded etcd runs in the same rounds, with the
+// same timing and its own library. --how selects the kinds of faults. The kind partition needs iproute2, and root or
+// user namespaces.
 //
 // `bench busy` runs clusters next to programs that never sleep. It kills nothing. It reports how often each cluster
 // changed its leader and how long transactions took. --baton can be repeated and accepts whole commands, such as 'nice
@@ -40,7 +41,7 @@
 //
 // `bench handover` transfers the leadership under load, by request and by SIGTERM. It reports how long clients of the
 // other nodes wait: until the first acknowledgement of a new transaction, and the longest time between two
-// acknowledgements. The same etcd runs in the same rounds.
+// acknowledgements. The embedded etcd runs in the same rounds, with short timeouts.
 //
 // `bench sync` creates many accounts, and then starts one node with an empty data directory. It reports the time until
 // that node is ready, beside a plain copy of as many bytes as the state has.

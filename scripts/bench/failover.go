@@ -2,182 +2,251 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"os"
 	"slices"
+	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/node/bench/internal/load"
+	"github.com/baton-ha/baton/node/bench/internal/baseline"
 )
 
-// failoverOptions are the flags of `bench failover`.
-type failoverOptions struct {
-	how   string
-	kills int
-}
-
-// Ways to kill a leader.
+// Kinds of faults. All but the last one hit the leader.
 const (
-	killWorker    = "worker"    // only the worker process; the supervisor informs the other nodes
-	killAll       = "all"       // worker and supervisor at the same time, so nothing informs the other nodes
-	killFreeze    = "freeze"    // SIGSTOP to both; as after a power loss, the node neither answers nor rejects anything
-	killPartition = "partition" // the leader runs on, but all of its packets are lost
-	killStop      = "stop"      // SIGTERM to the supervisor; the node transfers the leadership
+	freezeLeader   = "freeze"    // SIGSTOP; as after a power loss, the node neither answers nor rejects anything
+	cutLeader      = "partition" // the leader runs on, but all of its packets are lost
+	killAll        = "all"       // SIGKILL to worker and supervisor, so nothing informs the other nodes
+	killWorker     = "worker"    // SIGKILL to the worker; the supervisor informs the other nodes
+	stopLeader     = "stop"      // SIGTERM to the supervisor; the node transfers the leadership
+	freezeFollower = "follower"
 )
 
-// runFailover kills the leader of each cluster repeatedly. It reports the time until another node acknowledges a
-// transaction that was sent after the kill.
+var allFaults = []string{freezeLeader, cutLeader, killAll, killWorker, stopLeader, freezeFollower}
+
+const (
+	// failoverClients can be spread evenly over three and over five nodes.
+	failoverClients = 60
+	// calmTime is the time under load before each fault. With more frequent faults, baton's client would take their
+	// delays for the usual speed of the cluster.
+	calmTime = 4 * time.Second
+	// faultTime is how long clients begin new writes during a fault. The fault lasts until these are acknowledged.
+	faultTime = time.Second
+	peakTime  = 2 * time.Second
+)
+
+// runFailover causes faults in clusters under load. It reports how long the unluckiest client waited for a write.
 func runFailover(ctx context.Context, bed *testbed, args []string) error {
-	var o failoverOptions
 	fs := bed.comparisonFlags("bench failover", 17600)
-	fs.StringVar(&o.how, "how", killAll, "kind of kill: worker, all, freeze, partition or stop")
-	fs.IntVar(&o.kills, "kills", 20, "number of kills for each cluster")
-	fs.Var(&bed.timing, "timing", "baton's heartbeat and election timeout, such as 10ms/100ms")
-	fs.Var(&bed.etcdTiming, "etcd-timing", "etcd's heartbeat and election timeout; etcd's own default is 100ms/1s")
-	err := fs.Parse(args)
-	if err == nil && o.how == killPartition {
-		bed.network, err = newNetwork(ctx)
-	}
-	if err != nil {
+	how := fs.String("how", strings.Join(allFaults, ","), "kinds of faults, separated by commas")
+	sizes := fs.String("nodes", "3,5", "sizes of the clusters, separated by commas")
+	count := fs.Int("faults", 7, "number of faults of each kind in each cluster")
+	fs.Var(&bed.timing, "timing", "heartbeat and election timeout of both systems, such as 10ms/100ms")
+	if err := fs.Parse(args); err != nil {
 		return err
+	}
+	kinds := strings.Split(*how, ",")
+	for _, kind := range kinds {
+		if !slices.Contains(allFaults, kind) {
+			return fmt.Errorf("--how has %q; want some of %s", kind, strings.Join(allFaults, ", "))
+		}
+	}
+	if *count < 1 {
+		return fmt.Errorf("--faults is %d; want at least 1", *count)
+	}
+	if slices.Contains(kinds, cutLeader) {
+		var err error
+		if bed.network, err = newNetwork(ctx); err != nil {
+			return err
+		}
 	}
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
-	if !slices.Contains([]string{killWorker, killAll, killFreeze, killPartition, killStop}, o.how) {
-		return fmt.Errorf("--how is %q; want worker, all, freeze, partition or stop", o.how)
+	bed.etcdTiming = bed.timing
+	if bed.timing == (baseline.Timing{}) { // baton's defaults
+		bed.etcdTiming = baseline.Timing{Heartbeat: 50 * time.Millisecond, Election: 300 * time.Millisecond}
 	}
-	if err := bed.startAll(ctx, peerEtcd); err != nil {
-		return err
-	}
-	var all []*failover
-	for _, s := range bed.systems {
-		all = append(all, &failover{how: o.how, s: s, network: bed.network, nonces: make([]uint64, nodes)})
-	}
-	for kill := range o.kills {
-		for i := range all { // the order is reversed after each round
-			f := all[i]
-			if kill%2 == 1 {
-				f = all[len(all)-1-i]
-			}
-			d, err := f.measure(ctx)
-			if err != nil {
-				return fmt.Errorf("%s, kill %d: %w", f.s.name, kill+1, err)
-			}
-			f.took = append(f.took, d)
-			fmt.Fprintf(os.Stderr, "%d, %s: %.1f ms\n", kill+1, f.s.name, ms(d))
+	fmt.Printf("heartbeat/election timeout: %v; etcd's clients repeat a write after %v\n", &bed.etcdTiming,
+		bed.etcdTiming.Election)
+	for size := range strings.SplitSeq(*sizes, ",") {
+		if size != "3" && size != "5" {
+			return fmt.Errorf("--nodes has %q; want 3 or 5", size)
 		}
-	}
-	for _, f := range all {
-		if err := f.s.check(ctx, f.nonces); err != nil {
+		bed.size, _ = strconv.Atoi(size)
+		if err := compareFailovers(ctx, bed, kinds, *count); err != nil {
 			return err
 		}
-	}
-	fmt.Printf("heartbeat/election timeout: baton %v, etcd %v\n", &bed.timing, &bed.etcdTiming)
-	fmt.Printf(
-		"leader killed (%s) %d times; time until another node acknowledged a transaction that was sent after the "+
-			"kill:\n", o.how, o.kills)
-	for i, f := range all {
-		fmt.Printf("  %s: median %.1f ms, p90 %.1f, max %.1f", f.s.name, percentile(f.took, 50), percentile(f.took, 90),
-			percentile(f.took, 100))
-		if i > 0 {
-			fmt.Printf("; baton's median is x%.2f", percentile(all[0].took, 50)/percentile(f.took, 50))
-		}
-		fmt.Println()
+		bed.stopSystems()
 	}
 	return nil
 }
 
-type failover struct {
-	how     string
-	s       *system
-	network *network
-	nonces  []uint64 // next nonce of each node's probe
-	took    []time.Duration
+// compareFailovers starts a cluster of each system, and causes the same faults in them under the same load.
+func compareFailovers(ctx context.Context, bed *testbed, kinds []string, count int) error {
+	if err := bed.startAll(ctx, peerEtcd); err != nil {
+		return err
+	}
+	var all []*failover
+	lowestPeak := math.Inf(1)
+	fmt.Printf("\n%d nodes, %d clients\n", bed.size, failoverClients)
+	for _, s := range bed.systems {
+		c, err := newClients(s, failoverClients, bed.etcdTiming.Election)
+		if err != nil {
+			return err
+		}
+		defer c.close()
+		f := &failover{s: s, network: bed.network, clients: c}
+		all = append(all, f)
+		peak, err := f.peak(ctx)
+		if err != nil {
+			return fmt.Errorf("%s, the peak: %w", s.name, err)
+		}
+		fmt.Printf("  without pauses, %s takes %.0f writes a second\n", s.name, peak)
+		lowestPeak = min(lowestPeak, peak)
+	}
+	rate := lowestPeak / 2
+	fmt.Printf("  the load is %.0f writes a second; the longest wait of any client, in %d faults:\n", rate, count)
+	for _, kind := range kinds {
+		if err := compareKind(ctx, all, kind, count, rate); err != nil {
+			return err
+		}
+	}
+	for _, f := range all {
+		fmt.Printf("  without a fault, %s: %d changes of leader, %d errors\n", f.s.name, f.calmChanges, f.calmErrors)
+		// etcd cannot be checked like this: an attempt that has timed out may overwrite a later write.
+		if f.s.name != peerEtcd {
+			if err := f.s.check(ctx, f.clients.nonces); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
-// measure waits until all nodes have caught up, kills the leader and starts it again. It returns the time until the
-// first acknowledgement.
-func (f *failover) measure(ctx context.Context) (time.Duration, error) {
-	st, err := f.s.await(ctx, true)
-	if err != nil {
-		return 0, err
-	}
-	leader := st.leader
-	var probes []*load.Probe
-	for i, addr := range f.s.addrs() {
-		if i == leader.Index {
-			continue
+// compareKind causes one kind of fault in each cluster in turn, and prints a line for each cluster.
+func compareKind(ctx context.Context, all []*failover, kind string, count int, rate float64) error {
+	waits := map[*failover][]time.Duration{}
+	failed := map[*failover]int{}
+	order := slices.Clone(all)
+	for round := range count {
+		for _, f := range order {
+			longest, errs, err := f.measure(ctx, kind, rate)
+			if err != nil {
+				return fmt.Errorf("%s, %s, fault %d: %w", f.s.name, kind, round+1, err)
+			}
+			waits[f] = append(waits[f], longest)
+			failed[f] += errs
+			fmt.Fprintf(os.Stderr, "%s %d, %s: %.0f ms\n", kind, round+1, f.s.name, ms(longest))
 		}
-		p, err := load.NewProbe(chainID, i, addr, f.nonces[i])
+		slices.Reverse(order)
+	}
+	for _, f := range all {
+		fmt.Printf("  %-9s  %-6s  median %4.0f ms, worst %4.0f ms, %d errors\n", kind, f.s.name,
+			percentile(waits[f], 50), percentile(waits[f], 100), failed[f])
+	}
+	return nil
+}
+
+// failover is a cluster with its clients.
+type failover struct {
+	s       *system
+	network *network
+	clients *clients
+	// calmChanges and calmErrors count the new terms and the clients' errors in the times before the faults.
+	calmChanges uint64
+	calmErrors  int
+}
+
+// peak returns how many writes a second the clients make without pauses.
+func (f *failover) peak(ctx context.Context) (float64, error) {
+	f.clients.spread()
+	var perSecond float64
+	for range 2 { // the first round opens the connections
+		calls, err := f.clients.run(ctx, 0, func() error { return launch.Sleep(ctx, peakTime) })
 		if err != nil {
 			return 0, err
 		}
-		defer p.Close()
-		if _, err := p.Send(ctx); err != nil {
-			return 0, fmt.Errorf("before the kill: %w", err)
-		}
-		probes = append(probes, p)
-		f.nonces[i] += 2 // one transaction before the kill, and one after it
+		perSecond = float64(len(calls)) / peakTime.Seconds()
 	}
-	// The kill comes at a random moment between two heartbeats.
-	if err := launch.Sleep(ctx, 200*time.Millisecond+rand.N(100*time.Millisecond)); err != nil {
-		return 0, err
-	}
-	type ack struct {
-		at  time.Time
-		err error
-	}
-	acks := make(chan ack, len(probes))
-	worker := st.pids[leader.Index]
-	how := f.how
-	if how == killWorker && worker == leader.Process().PID() {
-		how = killAll // etcd has no supervisor that restarts it
-	}
-	begin := time.Now()
-	switch how {
-	case killWorker:
-		err = syscall.Kill(worker, syscall.SIGKILL)
-	case killAll:
-		leader.SignalKill()
-	case killFreeze:
-		err = leader.Signal(syscall.SIGSTOP)
-	case killPartition:
-		err = f.network.cut(ctx, f.s.hosts[leader.Index])
-	case killStop:
-		leader.Process().Expect()
-		err = syscall.Kill(leader.Process().PID(), syscall.SIGTERM)
-	}
+	return perSecond, nil
+}
+
+// measure causes one fault under load, and ends it. It returns the longest wait of any client, and their errors.
+func (f *failover) measure(ctx context.Context, kind string, rate float64) (longest time.Duration, errs int, _ error) {
+	first, err := f.s.await(ctx, true)
 	if err != nil {
-		return 0, fmt.Errorf("kill the leader: %w", err)
+		return 0, 0, err
 	}
-	for _, p := range probes {
-		go func() {
-			at, err := p.Send(ctx)
-			acks <- ack{at, err}
-		}()
-	}
-	var first time.Time
-	for range probes {
-		a := <-acks
-		if a.err != nil {
-			return 0, a.err
+	var began time.Time
+	end := func() error { return nil }
+	f.clients.spread()
+	calls, err := f.clients.run(ctx, rate, func() error {
+		if err := launch.Sleep(ctx, calmTime); err != nil {
+			return err
 		}
-		if first.IsZero() || a.at.Before(first) {
-			first = a.at
+		st, err := f.s.await(ctx, false)
+		if err != nil {
+			return err
 		}
+		f.calmChanges += st.term - first.term
+		f.clients.spread()
+		// The fault comes at a random moment between two heartbeats.
+		if err := launch.Sleep(ctx, rand.N(100*time.Millisecond)); err != nil {
+			return err
+		}
+		began = time.Now()
+		if end, err = f.begin(ctx, kind, st); err != nil {
+			return err
+		}
+		return launch.Sleep(ctx, faultTime)
+	})
+	if err := errors.Join(err, end()); err != nil {
+		return 0, 0, err
 	}
-	switch how {
-	case killFreeze:
-		err = leader.Signal(syscall.SIGCONT)
-	case killPartition:
-		err = f.network.heal(ctx, f.s.hosts[leader.Index])
-	case killAll, killStop:
-		<-leader.Process().Ended()
-		err = leader.Start()
+	for _, c := range calls {
+		if c.ended.Before(began) {
+			f.calmErrors += c.errors
+			continue
+		}
+		longest = max(longest, c.ended.Sub(c.began))
+		errs += c.errors
 	}
-	return first.Sub(begin), err
+	return longest, errs, nil
+}
+
+// begin causes a fault. It returns the function that ends it, also with an error.
+func (f *failover) begin(ctx context.Context, kind string, st state) (end func() error, _ error) {
+	victim := st.leader
+	if kind == freezeFollower {
+		victim = f.s.Nodes[(victim.Index+1+rand.N(len(f.s.Nodes)-1))%len(f.s.Nodes)]
+	}
+	worker := st.pids[victim.Index]
+	if kind == killWorker && worker == victim.Process().PID() {
+		kind = killAll // etcd has no supervisor
+	}
+	startAgain := func() error {
+		<-victim.Process().Ended()
+		return victim.Start()
+	}
+	switch kind {
+	case cutLeader:
+		host := f.s.hosts[victim.Index]
+		return func() error { return f.network.heal(ctx, host) }, f.network.cut(ctx, host)
+	case killAll:
+		victim.SignalKill()
+		return startAgain, nil
+	case killWorker:
+		return func() error { return nil }, syscall.Kill(worker, syscall.SIGKILL) // the supervisor starts it again
+	case stopLeader:
+		victim.Process().Expect()
+		return startAgain, syscall.Kill(victim.Process().PID(), syscall.SIGTERM)
+	default:
+		return func() error { return victim.Signal(syscall.SIGCONT) }, victim.Signal(syscall.SIGSTOP)
+	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/bench/internal/baseline"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
 )
@@ -38,6 +39,8 @@ type system struct {
 	hosts  []string    // of the nodes; nil on loopback
 	nonces []uint64    // the load generator's acknowledged transactions, by account
 	fsyncs proc.Fsyncs // counts only with testbed.countFsyncs
+
+	members []baseline.Member // the addresses of a peer's nodes; nil for baton
 }
 
 // signalComet sends SIGSTOP or SIGCONT to the nodes if they are CometBFT's. Its validators poll their peers even when

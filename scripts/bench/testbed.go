@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -27,6 +28,7 @@ type testbed struct {
 	baton, before, dir string
 	noPeer, keep       bool
 	basePort           int
+	size               int // the number of nodes in a cluster; 0 means three
 	countFsyncs        bool
 	timing, etcdTiming baseline.Timing // a zero timing leaves baton's defaults
 
@@ -108,18 +110,20 @@ func funds() map[string]map[string]string {
 
 func publicHex(i int) string { return hex.EncodeToString(config.PublicKey(load.Key(i))) }
 
+func (t *testbed) nodes() int { return cmp.Or(t.size, nodes) }
+
 // add returns a new system without nodes, and its first port.
 func (t *testbed) add(name string) (*system, int) {
 	s := &system{Cluster: launch.NewCluster(), name: name}
 	t.systems = append(t.systems, s)
-	return s, t.basePort + (len(t.systems)-1)*validators*launch.PortStep
+	return s, t.basePort + (len(t.systems)-1)*max(t.nodes(), validators)*launch.PortStep
 }
 
 // addBaton writes the files of a cluster. binary may be a whole command, such as "nice -n 5 baton".
 func (t *testbed) addBaton(name, binary string, files config.InitOptions) (s *system, err error) {
 	s, files.BasePort = t.add(name)
 	s.hosts = files.Hosts
-	files.Nodes = nodes
+	files.Nodes = t.nodes()
 	files.ChainID = chainID
 	return s, s.Init(config.Program{Name: "baton"}, strings.Fields(binary), files)
 }
@@ -129,11 +133,14 @@ func (t *testbed) path(name string) string {
 	if t.countFsyncs {
 		name += "-fsyncs"
 	}
+	if t.size != 0 {
+		name += fmt.Sprint("-", t.size)
+	}
 	return filepath.Join(t.dir, name)
 }
 
 func (t *testbed) startBaton(ctx context.Context, name, binary, directory string) error {
-	hosts, err := t.network.addHosts(ctx, nodes)
+	hosts, err := t.network.addHosts(ctx, t.nodes())
 	if err != nil {
 		return err
 	}
@@ -187,8 +194,7 @@ func (t *testbed) startPeer(ctx context.Context, name string) error {
 		return err
 	}
 	s, port := t.add(name)
-	var members []baseline.Member
-	size := nodes
+	size := t.nodes()
 	if name == peerComet {
 		size = validators
 	}
@@ -202,14 +208,14 @@ func (t *testbed) startPeer(ctx context.Context, name string) error {
 		}
 		addr := func(k int) string { return fmt.Sprintf("%s:%d", host, port+launch.PortStep*i+k) }
 		m := baseline.Member{ID: fmt.Sprint("node", i+1), Raft: addr(0), Forward: addr(1), API: addr(2)}
-		members = append(members, m)
+		s.members = append(s.members, m)
 		file := filepath.Join(t.path(name), m.ID, "config.json")
 		s.Add(file, "http://"+m.API, self, name, file)
 	}
 	genesis := filepath.Join(t.path("baton"), "genesis.json")
 	for _, n := range s.Nodes {
 		text, err := json.Marshal(baseline.Config{
-			ID: n.ID, DataDir: n.Data, Genesis: genesis, Members: members, Timing: t.etcdTiming,
+			ID: n.ID, DataDir: n.Data, Genesis: genesis, Members: s.members, Timing: t.etcdTiming,
 		})
 		if err := errors.Join(err, os.MkdirAll(n.Data, 0o700), os.WriteFile(n.Config, text, 0o600)); err != nil {
 			return err
