@@ -57,11 +57,11 @@ func TestDemo(t *testing.T) {
 	for _, f := range got.Failovers {
 		killed = append(killed, f.Killed)
 		// on a machine that stalls it may be back before another one leads
-		if f.Killed == f.Leader && f.GapMs < 1000 {
+		if f.Killed == f.Leader && f.LongestWaitMs < 1000 {
 			t.Errorf("%s was killed and led again at once: %+v", f.Killed, f)
 		}
-		if f.GapMs <= 0 || f.GapMs > 60_000 || f.LeaderMs > f.GapMs || f.PauseMs > got.LongestPauseMs {
-			t.Errorf("failover: %+v, longest pause %v ms", f, got.LongestPauseMs)
+		if f.LongestWaitMs <= 0 || f.LongestWaitMs > got.LatencyMs.Max {
+			t.Errorf("failover: %+v, highest latency %v ms", f, got.LatencyMs.Max)
 		}
 	}
 	signed := block.Height(0)

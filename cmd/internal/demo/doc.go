@@ -4,8 +4,8 @@
 //
 // # Measurements
 //
-// The gap of a failover is the time from the kill to the first acknowledgement of a transaction that was sent after the
-// kill. The longest pause is the longest time between two acknowledgements of any clients.
+// The figure of a failover is the longest time that any client waited for one payment. The pause of an upgrade is the
+// longest time between two acknowledgements of any clients.
 //
 // # Audit
 //

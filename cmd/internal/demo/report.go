@@ -28,9 +28,7 @@ type Report struct {
 	TrafficMs    float64      `json:"traffic_ms"`
 	Transactions Transactions `json:"transactions"`
 	LatencyMs    Latency      `json:"latency_ms"`
-	// LongestPauseMs is the longest time without an acknowledgement.
-	LongestPauseMs float64    `json:"longest_pause_ms"`
-	Failovers      []Failover `json:"failovers"`
+	Failovers    []Failover   `json:"failovers"`
 	// Upgrades are the switches to a new version of the application.
 	Upgrades []Upgrade `json:"upgrades,omitempty"`
 	// LeaderChangesWithoutFault counts the terms that did not follow the start or a kill.
@@ -76,10 +74,8 @@ type Failover struct {
 	// LeaderMs is the time from the kill until the new leader was seen with a lease (polled every 40 ms) or had
 	// acknowledged a payment.
 	LeaderMs float64 `json:"leader_ms"`
-	// GapMs is the time from the kill to the first acknowledgement of a payment that was sent after it.
-	GapMs float64 `json:"gap_ms"`
-	// PauseMs is the longest time without an acknowledgement around the kill.
-	PauseMs float64 `json:"pause_ms"`
+	// LongestWaitMs is the longest time that any client waited for one payment around the kill.
+	LongestWaitMs float64 `json:"longest_wait_ms"`
 	// CaughtUpMs is the time until the killed node had caught up and was ready. It starts with the kill, or with the
 	// restart if the supervisor was killed too.
 	CaughtUpMs float64 `json:"caught_up_ms"`
@@ -118,7 +114,6 @@ func (r *Report) measure(l *load.Load, begin, end time.Time) {
 		r.Transactions.PerSecond = math.Round(float64(len(took))/d*10) / 10
 	}
 	r.LatencyMs = latencyOf(took)
-	r.LongestPauseMs = ms(l.LongestPause(begin, end))
 }
 
 // latencyOf sorts times and returns their percentiles.

@@ -209,9 +209,9 @@ func (r *run) show(ctx context.Context, begin time.Time) {
 	}
 }
 
-// failover kills the leader and waits for a new leader, for the first payment that was sent after the kill, and for the
-// killed node to catch up. If all is true, it also kills the node's supervisor, and starts the node again with an empty
-// data directory. Otherwise the supervisor notifies the other nodes and restarts the worker.
+// failover kills the leader and waits for a new leader, for a new payment of each account, and for the killed node to
+// catch up. If all is true, it also kills the node's supervisor, and starts the node again with an empty data
+// directory. Otherwise the supervisor notifies the other nodes and restarts the worker.
 func (r *run) failover(ctx context.Context, all bool) error {
 	n, term, err := r.awaitLeader(ctx, 0)
 	if err != nil {
@@ -251,11 +251,15 @@ func (r *run) failover(ctx context.Context, all bool) error {
 		seen = first // the node that acknowledges is the leader; the poll was later
 	}
 	f.LeaderMs = ms(seen.Sub(killed))
-	f.GapMs = ms(first.Sub(killed))
 	r.screen.eventAt(seen, green, "%s leads, term %d, %.0f ms after the kill", f.Leader, f.Term, f.LeaderMs)
-	f.PauseMs = ms(r.load.LongestPause(killed, first))
-	r.screen.eventAt(first, green,
-		"first payment sent after the kill acknowledged after %.0f ms; longest pause %.0f ms", f.GapMs, f.PauseMs)
+	if err := r.await(ctx, "a new payment of each account", func() bool {
+		longest, complete := r.load.LongestWait(killed)
+		f.LongestWaitMs = ms(longest)
+		return complete
+	}); err != nil {
+		return err
+	}
+	r.screen.event(green, "all accounts pay again: the unluckiest one waited %.0f ms", f.LongestWaitMs)
 
 	target := r.watcher.Height()
 	started, installed := killed, installs(n)

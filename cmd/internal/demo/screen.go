@@ -152,9 +152,8 @@ func (s *Screen) summary(r *Report) {
 	row("latency", "median %.1f ms, 99%% within %.1f ms, all within %.0f ms", r.LatencyMs.P50, r.LatencyMs.P99,
 		r.LatencyMs.Max)
 	for i, f := range r.Failovers {
-		row(first(i == 0, "failovers"),
-			"%s killed, %s became leader: first new transaction acknowledged after %s, longest pause %.0f ms",
-			f.Killed, f.Leader, s.paint(bold, fmt.Sprintf("%.0f ms", f.GapMs)), f.PauseMs)
+		row(first(i == 0, "failovers"), "%s killed, %s became leader: the unluckiest client waited %s",
+			f.Killed, f.Leader, s.paint(bold, fmt.Sprintf("%.0f ms", f.LongestWaitMs)))
 	}
 	if n := len(r.Upgrades); n > 0 {
 		var pauses []time.Duration

@@ -97,6 +97,26 @@ func (l *Load) FirstAck(after time.Time) (first time.Time) {
 	return first
 }
 
+// LongestWait returns the latency of the slowest payment that was acknowledged after the given time. complete is false
+// while some account has no acknowledged payment that it sent after that time: that account may still be waiting.
+func (l *Load) LongestWait(after time.Time) (longest time.Duration, complete bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	since := after.Sub(l.StartedAt)
+	served := map[int]bool{}
+	for i := len(l.ops) - 1; i >= 0 && l.ops[i].Return > since; i-- {
+		op := &l.ops[i]
+		if op.Kind != Transfer || op.Outcome != Done {
+			continue
+		}
+		longest = max(longest, op.Return-op.Call)
+		if op.Call > since {
+			served[op.Account] = true
+		}
+	}
+	return longest, len(served) >= l.cfg.Groups*l.cfg.Members
+}
+
 // LongestPause returns the longest time between two consecutive acknowledgements that overlaps with a period.
 func (l *Load) LongestPause(from, to time.Time) (longest time.Duration) {
 	l.mu.Lock()

@@ -25,6 +25,23 @@ func TestPauses(t *testing.T) {
 	}
 }
 
+// One account is served again at once after a fault at 10, and the other one waits.
+func TestLongestWait(t *testing.T) {
+	l := &Load{cfg: Config{Groups: 1, Members: 2}, StartedAt: time.Now()}
+	for _, step := range []struct {
+		account        int
+		call, ret, max time.Duration
+		complete       bool
+	}{
+		{0, 0, 9, 0, false}, {0, 11, 13, 2, false}, {1, 8, 50, 42, false}, {1, 50, 51, 42, true},
+	} {
+		l.record(Op{Kind: Transfer, Outcome: Done, Account: step.account, Call: step.call, Return: step.ret})
+		if longest, complete := l.LongestWait(l.StartedAt.Add(10)); longest != step.max || complete != step.complete {
+			t.Errorf("%+v: got %v, %v", step, longest, complete)
+		}
+	}
+}
+
 func TestPercentile(t *testing.T) {
 	sorted := make([]time.Duration, 200)
 	for i := range sorted {
