@@ -45,25 +45,6 @@
 //
 // # Compatibility
 //
-// 0.1.x keeps the names that an application needs:
-//
-//   - The application: [App], [Admitter], [AdmitDefault], [TxInfo], [Migrator], [Loader], [Querier], [Emitter],
-//     [Describer], [Indexer], [Context], [Reader], [Genesis], [Processor], [SignerSet], [Ledger].
-//   - Messages: [Handler], [Handlers], [On], [OnTime], [Timer], [Transfers], [Transfer], [Message], [MessageType],
-//     [MessageField], [Fields], [ReadFields], [EncodeMessage], [Reject], [RejectForNow], [Rejection].
-//   - State: [Map], [NewMap], [MovedMap], [StepPause], [Index], [NewIndex], [MapIndex], [Value], [NewValue], [Counter],
-//     [NewCounter], [Span], [All], [Prefix], [Page], [Entry].
-//   - Accounts and assets: [PublicKey], [ParsePublicKey], [ParseAccount], [ModuleAccount], [Amount], [NewAmount],
-//     [ParseAmount], [NativeAsset].
-//   - Queries and SQL: [Queries], [QueryHandler], [QueryType], [OnQuery], [FinalBlock], [FinalTx], [RawMessage].
-//   - Events: [Emits], [EventType], [Movement], [EventTransfer], [EventMint], [EventBurn], [EventFee],
-//     [EventDueFailed], [EventDuePostponed], [EventMigrated].
-//   - Limits: [MaxMessages], [MaxPage], [MaxLoads], [MaxRequestBytes], [MaxAnswerBytes].
-//   - Errors: [ErrBadAmount], [ErrBadEvent], [ErrBadField], [ErrBadName], [ErrBadPublicKey], [ErrBadSchedule],
-//     [ErrBadSpan], [ErrEntrySize], [ErrInsufficientFunds], [ErrLoad], [ErrMapChanged], [ErrMoving], [ErrNoOwner],
-//     [ErrNoQuery], [ErrOverflow], [ErrQueryArgs], [ErrTooManyAssets], [ErrUnknownAsset], [ErrUnsafeKey].
-//
-// All other names, such as Executor, State, Tx and Module, belong to the engine. They are exported for the rest of
-// baton, and may change in any release. So may the few fields and methods of the types above that serve only the engine
-// or the bridge, such as Context.Call. scripts/compat/testdata/go.txt has the exact list.
+// 0.1.x keeps the names that node/docs/COMPATIBILITY.md lists. All others, such as Executor and State, belong to the
+// engine and may change in any release.
 package chain

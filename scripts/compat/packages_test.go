@@ -52,13 +52,25 @@ func documented(t *testing.T, dir string) string {
 	return strings.Join(names, "|")
 }
 
+// applicationHalf returns a pattern for the names of package chain that COMPATIBILITY.md lists.
+func applicationHalf(t *testing.T) string {
+	t.Helper()
+	_, section, _ := strings.Cut(read(t, "../../node/docs/COMPATIBILITY.md"), "\n### The application's half")
+	section, _, _ = strings.Cut(section, "\n#")
+	var names []string
+	for _, code := range regexp.MustCompile("`(\\w+)`").FindAllStringSubmatch(section, -1) {
+		names = append(names, code[1])
+	}
+	return strings.Join(names, "|")
+}
+
 // The promised names are those of node/docs/COMPATIBILITY.md. Their signatures may use no other type of this module.
 func TestGoPackagesAreKept(t *testing.T) {
 	const all = ".*"
 	supported := map[string]string{
 		"cmd/cli": all, "cmd/cli/command": "Main|Module|Commander|Group.*",
 		"cmd/cli/index": "Module", "cmd/cli/s3": "Module", "cmd/cli/demo": "Module",
-		"node": documented(t, "node"), "node/chain": documented(t, "node/chain"),
+		"node": documented(t, "node"), "node/chain": applicationHalf(t),
 		"node/apptest": all, "node/client": all, "raftify": all,
 		// These two also get the types that the signatures of the others use.
 		"node/api":         "Err(BadBlock|BadProof|BlockHash|BlockSignature|OtherChain|Unsigned)",
@@ -85,9 +97,14 @@ func TestGoPackagesAreKept(t *testing.T) {
 		return os.Open(compiled[path])
 	})
 	s := surface{seen: map[types.Object]bool{}, usedBy: map[types.Object]string{}}
-	for path, pattern := range supported {
-		pkg, err := packages.Import(module + path)
+	// Until a package is imported itself, its scope has only the names that other imported packages use.
+	imported := map[string]*types.Package{}
+	for path := range supported {
+		imported[path], err = packages.Import(module + path)
 		must(t, err)
+	}
+	for path, pattern := range supported {
+		pkg := imported[path]
 		names := regexp.MustCompile("^(" + pattern + ")$")
 		for _, name := range pkg.Scope().Names() {
 			if token.IsExported(name) && names.MatchString(name) {
