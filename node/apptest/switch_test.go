@@ -31,7 +31,8 @@ func (c *Cluster) watch(payer string, nodes ...int) *watchedClient {
 	for _, i := range nodes {
 		urls = append(urls, c.URL(i))
 	}
-	all, err := client.New(urls, client.Options{HTTP: c.http})
+	// Without hedging, because a second request would hide a node that holds its clients.
+	all, err := client.New(urls, client.Options{HTTP: c.http, Hedge: 3 * time.Second})
 	if err != nil {
 		c.t.Fatal(err)
 	}
