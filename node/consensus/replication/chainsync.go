@@ -64,9 +64,14 @@ func (c *Chain) nextSyncJob() *syncJob {
 		if c.takeover.writeSeq != 0 {
 			return nil
 		}
-		// A certified block shortens the takeover, and may be newer than every vote.
+		// A certified block shortens the takeover.
 		if j := c.commitSyncJob(own); j != nil {
 			return j
+		}
+		if c.synced > c.takeover.term {
+			// The certificate was of a later term. The election core steps down at the end of this step, and a SYNC of
+			// the old term would lower the own position (I4).
+			return nil
 		}
 		if c.takeover.awaitingVotes {
 			return nil // c.best is not the choice of a majority

@@ -537,3 +537,25 @@ func TestFailedProposalAfterTheLeaderIsBack(t *testing.T) {
 		t.Errorf("the last Nack is of term %d, want 2", c.nacked)
 	}
 }
+
+// A winner that is still fetching learns that a later term has committed a block of its own chain. It applies that
+// certificate, and must not follow it with the SYNC of its own, older term.
+func TestLaterCertificateEndsTakeover(t *testing.T) {
+	genesis := block.New(block.Header{ChainID: "t"}, nil)
+	blocks := append([]*block.Block{genesis}, extend(genesis, 0, 3)...)
+	c := follower(t, blocks[:3], 1, 1, 2)
+	status := c.status
+	status.Role = core.RoleLeader
+	c.Observe(at(0), status)
+	c.Elected(at(0), 2, []core.Report{
+		{From: "2", Attachment: c.Report()},
+		{From: "1", Attachment: encodePosition(Position{1, refOf(blocks[3])}, false)},
+	})
+	if len(c.Ready().Fetches) == 0 {
+		t.Fatal("the winner does not fetch the best chain")
+	}
+	c.Committed(at(0), certificateOf(blocks[2], 3))
+	if c.synced != 3 || c.Commit() != refOf(blocks[2]) || c.takeover.writeSeq != 0 {
+		t.Errorf("synced to term %d, commit %v, takeover %+v", c.synced, c.Commit(), c.takeover)
+	}
+}
