@@ -6,6 +6,9 @@
 //	replication    commits blocks      /          |          \ Executor     builds and executes blocks
 //	                                      signer (signer.go)
 //
+// A processor is a node that executes blocks, and signs them while it leads. A block is committed when a majority has
+// acknowledged it in the leader's term, and final when it is also signed. Clients see only final blocks.
+//
 // # Promise
 //
 // No two different blocks of one height are ever signed, and no committed block is ever lost. The election gives each

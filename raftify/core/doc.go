@@ -28,12 +28,16 @@
 //
 // At most one node leads a term (I1), whatever clocks, networks and crashes do. At no instant are two leases valid
 // (I15), as long as no clock of the cluster is faster or slower than true time by more than Timing.Drift. If one node
-// stays connected both ways to a majority, a leader is elected within 10 MinElection (I14).
+// stays connected both ways to a majority, a leader is elected within 10 MinElection (I14). A cold start with a missing
+// member takes 10 MinElection more (R3.7).
 //
 // The core does not deal with blocks. An application that replicates data registers a Hook. The core calls the Hook
 // inline, and the application answers with Commands.
 //
 // # States
+//
+// A voter is sticky for MinElection after a heartbeat: it refuses pre-votes and votes to other candidates. The leader's
+// lease rests on that.
 //
 //	              timeout (R4)              majority of pre-votes, not sticky (R6)
 //	+----------+ ------------> +---------------+ ------------------> +-----------+

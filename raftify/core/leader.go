@@ -173,7 +173,8 @@ func (c *Core) lostQuorum(now Instant) bool {
 //
 // A majority has received a heartbeat at the quorum time or later, and each of these voters refuses votes for at least
 // Timing.Lease after that. A successor needs the vote of one of them. So no successor exists until that time has
-// passed. The value has its own start, and each reader compares it with the clock.
+// passed. A voter votes earlier only when this lease has ended: after an exit notice, in a leadership transfer, or for
+// this node's own new candidacy. The value has its own start, and each reader compares it with the clock.
 func (c *Core) lease() Lease {
 	// During the takeover this node may still lack committed data, so it must not act on a lease.
 	if !c.isActiveLeader() || c.timing.Lease == 0 {
@@ -197,7 +198,8 @@ func (c *Core) lease() Lease {
 	}
 	l.Start = at
 	// A voter with shorter timings stops being sticky sooner. If the quorum time rests on such a voter, the lease is
-	// only as long as that voter protects it.
+	// only as long as that voter protects it. The quorum time rests on the voters that have answered the majority's
+	// newest round, or a later one.
 	for id, a := range c.acks {
 		shorter := a.lease < min(l.D, own)
 		if shorter && c.hs.Cfg.IsVoter(id) && a.seq >= c.answeredRound() {

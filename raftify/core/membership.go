@@ -219,8 +219,8 @@ func (c *Core) reconfigure(now Instant, ch Change) error {
 	}
 	next := NewConfig(ConfigVersion{c.hs.Term, c.hs.Cfg.Version.Ver + 1}, ms, admissions...)
 	next.Register = c.hs.Cfg.Register
-	// The new configuration takes effect at once. If no majority of its voters answers, the cluster stops, and cannot
-	// even undo the change.
+	// The new configuration takes effect without a commit. If no majority of its voters answers, the cluster stops, and
+	// cannot even undo the change.
 	if !c.majorityAnswers(now, next) {
 		return ErrUnsafe
 	}
@@ -389,7 +389,8 @@ func (c *Core) silentSince(now Instant, id NodeID) time.Duration {
 }
 
 // install makes next the leader's configuration, and queues its write. There is no separate commit: as in Raft, a node
-// uses the newest configuration that it has.
+// uses the newest configuration that it has. The election uses it at once. Heartbeats carry it, and commits are counted
+// with it, only when it is durable here (R10).
 func (c *Core) install(now Instant, next Configuration, ch Change) {
 	old := c.hs.Cfg
 	invariant(next.Version.Compare(old.Version) > 0, "I11: configuration would fall from %+v to %+v", old.Version,

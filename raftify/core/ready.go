@@ -24,7 +24,7 @@ type hardStateWrite struct {
 	cfg       Configuration
 	term      Term
 	installed bool      // it has a configuration that this leader installed
-	takeover  Term      // it has cfg.cterm of this node's takeover of that term, or 0
+	takeover  Term      // it has the configuration that this node's takeover labelled with that term, or 0
 	ownVote   Term      // it has this node's vote for itself in that term, or 0
 	stale     string    // it marks the directory as a stale copy, for this reason, or ""
 	boot      ClusterID // it has this node's promise of its own proposal, or zero

@@ -360,9 +360,6 @@ func (c *Core) stepHB(now Instant, m Message) error {
 	c.noteLeaderContact(now, m.Header)
 	c.awaitHeartbeat(now)
 	c.hook.LeaderHeartbeat(now, m.From, m.Term, m.Attachment)
-	if m.Term != c.hs.Term {
-		return nil // the hook has raised the term
-	}
 	c.heartbeat = receivedHeartbeat{term: m.Term, seq: m.Seq}
 	c.acknowledge(now)
 	return nil

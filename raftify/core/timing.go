@@ -12,10 +12,10 @@ import (
 type Timing struct {
 	Heartbeat   time.Duration // between two heartbeats of a leader
 	MinElection time.Duration // minET: the shortest election timeout, and how long a voter is sticky
-	// Lease is how long a voter is still sticky after its leader's host refused a connection (R23). The length of the
-	// leader's lease follows from it (R21). It is at most MinElection. A shorter Lease means that a leader whose
-	// process has exited is replaced sooner, and that a leader with late heartbeats loses its lease sooner. 0: there
-	// are no leases, so linearizable reads need a heartbeat round.
+	// Lease is the upper bound of a leader's lease; LeaseDuration subtracts the margin for clocks. A voter stays sticky
+	// this long after a heartbeat, even if the leader's host refuses connections (R21, R23). It is at most MinElection.
+	// A shorter Lease means that a leader whose process has exited is replaced sooner, and that a leader with late
+	// heartbeats loses its lease sooner. 0: there are no leases, so linearizable reads need a heartbeat round.
 	Lease time.Duration
 	// Drift is how much faster or slower than true time any clock of the cluster may run (0.01 = 1 %).
 	Drift float64

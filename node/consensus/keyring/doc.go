@@ -8,6 +8,9 @@
 //
 // # One rotation
 //
+// A grant permits the next processor key. It is signed by the present key or by the root keys, which the genesis file
+// names and no node has. A grant of the root keys has a higher serial than all earlier ones (K2).
+//
 //	operator's node            each member            leader
 //	make the key, Add
 //	GiveKey -----------------> Add

@@ -17,7 +17,8 @@ import (
 var (
 	// ErrWrongKey is returned when the processor key of the config is not one of the chain's.
 	ErrWrongKey = errors.New("processor key is not the chain's")
-	// ErrMissing is returned when neither this node nor a connected member has a key.
+	// ErrMissing is returned when a key is not in the ring, and no connected member has supplied it. The signer returns
+	// it at once, and [Ring.Fetch] after it has asked the members.
 	ErrMissing = errors.New("neither this node nor a connected member has the processor key")
 )
 

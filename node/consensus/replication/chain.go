@@ -35,9 +35,9 @@ type Options struct {
 	Tip    Ref
 	Commit CommitRecord
 	Nacked core.Term // the last term in which this node refused a block
-	// PromisedPosition is set if the disk has lost blocks that this node has acknowledged. It is the position with
-	// those blocks, and so is above (Synced, Tip). BlocksAboveTip are the blocks behind the damage that are still
-	// readable.
+	// PromisedPosition is the position that this node has acknowledged. It is nil for a healthy disk, where that is
+	// (Synced, Tip), and is above (Synced, Tip) if the disk has lost blocks. BlocksAboveTip are the blocks behind the
+	// damage that are still readable.
 	PromisedPosition *Position
 	BlocksAboveTip   []*block.Block
 	// CodeAfter returns which code the block after an executed block needs, and the zero value for a block that was not

@@ -122,9 +122,9 @@ func (c *Chain) followerSyncJob() *syncJob {
 	}
 	j := syncJob{kind: jobSync, target: *c.takeoverBlock, term: c.status.Term, prefer: []core.NodeID{c.status.Leader}}
 	if c.commit.Height > j.target.Height {
-		// Only an imported chain can be committed beyond the takeover block without being synced to this term.
-		// Committed blocks are never cut (I12), so the node syncs to its own commit instead. It waits until the leader
-		// announces the same commit, which proves that the block is in the leader's chain.
+		// Only a chain that an operator has imported can be committed beyond the takeover block without being synced to
+		// this term. Committed blocks are never cut (I12), so the node syncs to its own commit instead. It waits until
+		// the leader announces the same commit, which proves that the block is in the leader's chain.
 		if c.leaderCommitRef != c.commit {
 			return nil
 		}
@@ -383,7 +383,8 @@ func (c *Chain) setCommit(r CommitRecord) {
 	}
 	invariant(c.has(r.Ref), "I8: commit %v is not in the own chain", r.Ref)
 	// The certificate is stored for the newly committed heights, so that this node can pass it on. It is not valid
-	// below the takeover block of its term, see CommitRecord. For the present term that block is known.
+	// below the takeover block of its term, see CommitRecord. For the present term that block is known, so the range
+	// may reach down to it.
 	rec := r
 	if c.takeoverBlock != nil && r.CTerm == c.status.Term {
 		rec.From = max(c.takeoverBlock.Height, c.commit.Height+1)

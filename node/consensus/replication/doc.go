@@ -34,16 +34,18 @@
 //
 // # Leader and follower
 //
-//	        elected              SYNC(T) durable           majority acked >= take
-//	voter ----------> takeover ------------------> leading ------------------------> committing
-//	                     |                           |  ^
-//	                     | no progress               |  | Propose: append, send, collect acks
-//	                     v                           v  |
+//	        elected             both writes durable
+//	voter ----------> takeover ---------------------> leading: Propose, send, count acks
+//	                     |                               |
+//	                     | no progress                   |
+//	                     v                               v
 //	                  step down <------ higher term, no quorum, no commit in time, block refused
 //
-// Within its term a leader only appends to its chain (R9). A follower adopts that chain up to the takeover block, and
-// cuts its own tail. Then it executes, appends and acknowledges the leader's proposals. A height at or above the
-// takeover block is committed when a majority has acknowledged it in this term (R10).
+// Within its term a leader only appends to its chain. The one exception is that it drops its own refused blocks, and
+// that ends its leadership (R9, R13). A follower adopts the leader's chain up to the takeover block, and cuts its own
+// tail. Then it executes, appends and acknowledges the leader's proposals. The leader may propose at once, but counts
+// no commit below the takeover block. A height at or above that block is committed when a majority has acknowledged it
+// in this term (R10).
 //
 // # Messages
 //

@@ -215,9 +215,9 @@ func (c *Chain) advance() {
 
 // nack refuses a block of the leader. The node then acknowledges nothing more in this term (R13).
 //
-// The leader concludes from Nacks that a block can never be committed, so a refusal must outlast a restart. The Nack is
-// therefore sent only when its term is durable. The block is not stored with the term: a restarted node finds it again
-// when its execution fails once more.
+// The leader concludes from Nacks that a block cannot be committed in this term, so a refusal must outlast a restart.
+// The Nack is therefore sent only when its term is durable. The block is not stored with the term: a restarted node
+// finds it again when its execution fails once more.
 func (c *Chain) nack(ref Ref) {
 	if c.nacked == c.status.Term {
 		if !c.refusing() {

@@ -186,8 +186,8 @@ func (c *Chain) resend(id core.NodeID, p *followerProgress) {
 //  2. The winner of a later term has the votes of a majority, so one of its voters is among those nodes. That voter
 //     acknowledged before it voted, because a vote ends its part in T. Its vote reports at least (T, h).
 //  3. The winner adopts the greatest position of its votes (see chooseBestChain). If that position is of term T, it is
-//     a prefix of this leader's chain that reaches h. If it is of a later term, it contains the takeover block of that
-//     term, which by the same argument comes at or after the block at h.
+//     a prefix of this leader's chain that reaches h. If it is of a later term U, it contains the takeover block of U.
+//     By induction over the terms after T, the leader of U adopted the block at h, so this chain has it too.
 //
 // MayReconfigure keeps step 2 true when the voters change.
 //
@@ -234,8 +234,9 @@ func (c *Chain) tryCommit() {
 // majorityAcked returns the greatest height that a majority of the voters has acknowledged in this term. It returns
 // false if no majority has acknowledged anything yet.
 //
-// It counts the voters of the newest configuration that is durable here. No other node has a newer one yet, so a crash
-// would erase it, and the next election would use the majorities of the durable one (R10).
+// It counts the voters of the newest configuration that is durable here. A configuration that is still being written
+// has reached no other node. A crash would erase that configuration, and the next election would use the majorities of
+// the durable one (R10).
 func (c *Chain) majorityAcked() (block.Height, bool) {
 	voters := c.status.DurableCfg.Voters()
 	heights := make([]block.Height, 0, len(voters))
@@ -279,14 +280,17 @@ func (c *Chain) ackedBy(id core.NodeID) (block.Height, bool) {
 //
 // The takeover need not be complete. Execution stops when too many committed blocks wait for their signatures, so a
 // winner that did not sign might never finish its takeover.
+//
+// If the hash of that height cannot be read, only the height is checked. So the caller must take r from the committed
+// chain.
 func (c *Chain) MaySign(r Ref) bool {
 	return c.status.Role == core.RoleLeader && r.Height <= c.commit.Height && !c.Lacks(r)
 }
 
 // stepNack handles a follower's report that it cannot reproduce the state root of a block. That follower acknowledges
-// nothing more in this term. If the remaining voters are no majority, the block can never be committed, and this leader
-// is probably the damaged node. It then steps down. If possible it first drops the block, because otherwise a later
-// takeover would adopt the block and fail on it again (R13).
+// nothing more in this term. If the remaining voters are no majority, the block cannot be committed in this term, and
+// this leader is probably the damaged node. It then steps down. If possible it first drops the block, because otherwise
+// a later takeover would adopt the block and fail on it again (R13).
 func (c *Chain) stepNack(m Message) {
 	if m.Resend {
 		// The follower has restarted and needs the refused block again, see stepProbe.

@@ -34,7 +34,7 @@ type pendingWrite struct {
 
 // hashAt returns the hash of the own chain at h. It returns false above the tip, for a height that a snapshot has
 // skipped, and for one that the store cannot read. The last two are committed heights, where all chains have the same
-// block, so no decision depends on their hashes (I8).
+// block (I8). They are never cut, and Lacks accepts any hash there.
 func (c *Chain) hashAt(h block.Height) (block.Hash, bool) {
 	switch {
 	case h > c.tip.Height:

@@ -12,7 +12,8 @@ import "github.com/baton-ha/baton/raftify/core"
 //  2. The winner chooses the greatest position among the votes of a majority (Elected, chooseBestChain).
 //  3. It fetches and executes the blocks of that position. One atomic write, the SYNC, then makes them its own chain
 //     and sets its synced term to the new term (jobTakeover in chainsync.go).
-//  4. When that write is durable, the winner leads, and its tip is the takeover block of the term (tryLead).
+//  4. The election core labels its configuration with the new term. When both writes are durable, the winner leads and
+//     may propose. Its tip is the takeover block of the term (tryLead).
 //  5. Heartbeats announce the takeover block. Each follower adopts the chain up to it with a SYNC of its own, and
 //     acknowledges. The acknowledgements of a majority commit the takeover block and all blocks before it.
 //
@@ -34,7 +35,7 @@ type takeover struct {
 	unfetchable      map[Ref]bool // tips whose blocks do not arrive
 	progressAt       core.Instant // time of the last choice or of the last received blocks
 	awaitingVotes    bool         // the usable votes are no majority: more votes are requested
-	incomplete       bool         // no voter is known to have all blocks of the best position
+	incomplete       bool         // the blocks of the best position are lost on its voters, or did not arrive in time
 	awaitingSince    core.Instant // start of awaitingVotes
 	writeSeq         uint64       // sequence number of the SYNC write, 0 before it
 	chainDurable     bool         // the SYNC write is durable
@@ -96,9 +97,9 @@ func (c *Chain) Elected(now core.Instant, term core.Term, reports []core.Report)
 //   - a vote whose blocks do not arrive, or are damaged on all voters that report them, if the other votes are still a
 //     majority.
 //
-// This never drops a committed block: a majority reports such a block, so the votes without it are no majority. The
-// winner never leads on fewer usable votes than a majority. It asks the remaining voters for theirs, and gives up if
-// there are none.
+// This never drops a committed block. A majority has acknowledged such a block, so any majority of votes includes one
+// that covers it, and the winner never leads on fewer usable votes than a majority. It asks the remaining voters for
+// theirs, and gives up if there are none.
 func (c *Chain) chooseBestChain() {
 	t := c.takeover
 	t.progressAt = c.now
@@ -223,7 +224,8 @@ func (c *Chain) TakeoverDurable(now core.Instant, term core.Term) {
 
 // tryLead completes the takeover when both of its writes are durable:
 //
-//   - The SYNC. The leader counts itself in majorities, so its own later votes must report this term too.
+//   - The SYNC. The leader counts itself like a follower that has acknowledged. So its later votes must report this
+//     term, even after a crash.
 //   - The election's hard state, which stamps the configuration with this term. The configuration then outranks any
 //     other one that an earlier leader has left on a few nodes (R6).
 //

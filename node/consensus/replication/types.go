@@ -102,7 +102,7 @@ func (m Message) FromLeader() bool { return m.Type == MsgProp || m.Type == MsgPr
 // takeover block (R11). It is stored for the heights from From to Ref.Height, and for none if From is greater.
 type CommitRecord struct {
 	Ref   Ref
-	CTerm core.Term
+	CTerm core.Term // unrelated to the CTerm of a core.ConfigVersion
 	From  block.Height
 }
 
