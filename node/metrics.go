@@ -42,7 +42,7 @@ func newMetrics(reg *prometheus.Registry) *metrics {
 			"Replication messages that were dropped because the queue of the peer was full."),
 		malformed: counter("peer_messages_malformed_total", "Malformed messages and answers of peers."),
 		elected:   counter("elections_won_total", "Elections that this node won since it started."),
-		submit:    histogram("submit_seconds", "Time from a client's transaction to its final answer.", 0.0005, 16),
+		submit:    histogram("submit_seconds", "Time from a verified transaction to its final answer.", 0.0005, 16),
 		commit: histogram("commit_seconds", "Time from the proposal of a block by this node to its commit.", 0.0005,
 			16),
 		blockTxs: histogram("block_transactions", "Transactions in a final block.", 1, 14),
