@@ -78,10 +78,11 @@ type clients struct {
 	nonces  []uint64 // the acknowledged writes of each account
 }
 
-// newClients returns clients that know all nodes. etcdDeadline bounds one attempt of etcd's client.
-func newClients(s *system, count int, etcdDeadline time.Duration) (*clients, error) {
-	c := &clients{nonces: make([]uint64, count)}
-	for account := range count {
+// newClients returns a client for each of s.nonces, which knows all nodes. etcdDeadline bounds one attempt of etcd's
+// client.
+func newClients(s *system, etcdDeadline time.Duration) (*clients, error) {
+	c := &clients{nonces: s.nonces}
+	for account := range s.nonces {
 		w, err := newWriter(s, account, etcdDeadline)
 		if err != nil {
 			c.close()

@@ -96,19 +96,19 @@ func compareFailovers(ctx context.Context, bed *testbed, kinds []string, count i
 	lowestPeak := math.Inf(1)
 	fmt.Printf("\n%d nodes, %d clients\n", bed.size, failoverClients)
 	for _, s := range bed.systems {
-		c, err := newClients(s, failoverClients, bed.etcdTiming.Election)
-		if err != nil {
-			return err
-		}
-		defer c.close()
-		f := &failover{s: s, network: bed.network, clients: c}
-		all = append(all, f)
-		peak, err := f.peak(ctx)
+		s.nonces = make([]uint64, failoverClients)
+		peak, err := measurePeak(ctx, s, bed.etcdTiming.Election)
 		if err != nil {
 			return fmt.Errorf("%s, the peak: %w", s.name, err)
 		}
 		fmt.Printf("  without pauses, %s takes %.0f writes a second\n", s.name, peak)
 		lowestPeak = min(lowestPeak, peak)
+		c, err := newClients(s, bed.etcdTiming.Election)
+		if err != nil {
+			return err
+		}
+		defer c.close()
+		all = append(all, &failover{s: s, network: bed.network, clients: c})
 	}
 	rate := lowestPeak / 2
 	fmt.Printf("  the load is %.0f writes a second; the longest wait of any client, in %d faults:\n", rate, count)
@@ -121,12 +121,31 @@ func compareFailovers(ctx context.Context, bed *testbed, kinds []string, count i
 		fmt.Printf("  without a fault, %s: %d changes of leader, %d errors\n", f.s.name, f.calmChanges, f.calmErrors)
 		// etcd cannot be checked like this: an attempt that has timed out may overwrite a later write.
 		if f.s.name != peerEtcd {
-			if err := f.s.check(ctx, f.clients.nonces); err != nil {
+			if err := f.s.check(ctx, f.s.nonces); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// measurePeak returns how many writes a second the clients make without pauses. It has clients of its own, because
+// baton's would remember the latencies of the full load.
+func measurePeak(ctx context.Context, s *system, etcdDeadline time.Duration) (perSecond float64, _ error) {
+	c, err := newClients(s, etcdDeadline)
+	if err != nil {
+		return 0, err
+	}
+	defer c.close()
+	c.spread()
+	for range 2 { // the first round opens the connections
+		calls, err := c.run(ctx, 0, func() error { return launch.Sleep(ctx, peakTime) })
+		if err != nil {
+			return 0, err
+		}
+		perSecond = float64(len(calls)) / peakTime.Seconds()
+	}
+	return perSecond, nil
 }
 
 // compareKind causes one kind of fault in each cluster in turn, and prints a line for each cluster.
@@ -161,20 +180,6 @@ type failover struct {
 	// calmChanges and calmErrors count the new terms and the clients' errors in the times before the faults.
 	calmChanges uint64
 	calmErrors  int
-}
-
-// peak returns how many writes a second the clients make without pauses.
-func (f *failover) peak(ctx context.Context) (float64, error) {
-	f.clients.spread()
-	var perSecond float64
-	for range 2 { // the first round opens the connections
-		calls, err := f.clients.run(ctx, 0, func() error { return launch.Sleep(ctx, peakTime) })
-		if err != nil {
-			return 0, err
-		}
-		perSecond = float64(len(calls)) / peakTime.Seconds()
-	}
-	return perSecond, nil
 }
 
 // measure causes one fault under load, and ends it. It returns the longest wait of any client, and their errors.

@@ -37,7 +37,7 @@ type system struct {
 	*launch.Cluster
 	name   string
 	hosts  []string    // of the nodes; nil on loopback
-	nonces []uint64    // the load generator's acknowledged transactions, by account
+	nonces []uint64    // the acknowledged transactions of the load, by account
 	fsyncs proc.Fsyncs // counts only with testbed.countFsyncs
 
 	members []baseline.Member // the addresses of a peer's nodes; nil for baton
