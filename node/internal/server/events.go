@@ -94,8 +94,8 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) error {
 			}
 		case <-heartbeat.C:
 			// A node that is cut off gets no more blocks, and its heartbeats would keep the reader from turning to
-			// another node. One check is not enough, because each election has a moment without a leader. A reader of the
-			// cluster's state stays: it is there to see such trouble.
+			// another node. One check is not enough, because each election has a moment without a leader. A reader of
+			// the cluster's state stays: it is there to see such trouble.
 			ready := s.backend.Ready() == nil
 			if !ready && !wasReady && !watched {
 				return errStreamEnd
