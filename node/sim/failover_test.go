@@ -4,13 +4,16 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/sim/simulated"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -184,6 +187,113 @@ func (s *shop) checkBystanders(users []*user, victim *machine) {
 			s.t.Errorf("the user of %s waited %v for %s", u.first.id, u.longest, victim.id)
 		}
 	}
+}
+
+// The leader commits a block and tells a replica, but loses power before a follower learns of the commit. The replica
+// must not keep waiting for the one node that had the block.
+func TestLeaderDiesAfterItsCommit(t *testing.T) {
+	inShop(t, 1, ms, nil, func(s *shop) {
+		for after := 100 * time.Microsecond; after < 2*ms; after += 400 * time.Microsecond {
+			s.await(time.Minute, "a healthy cluster", s.settled())
+			users := []*user{s.newUser(s.replicas[:1], 0)}
+			s.serve(users, 2*time.Second)
+			s.open.Wait()
+			leader := s.leader()
+			height := leader.node().Latest(context.Background())
+			s.open.Go(func() { s.call(users[0], true) })
+			for leader.node().Latest(context.Background()) == height {
+				<-time.After(50 * time.Microsecond)
+			}
+			cut := func(on bool) {
+				for _, m := range s.besides(leader) {
+					s.connect(leader.id, m.id, func(r *simulated.Route) { r.Cut = on })
+				}
+			}
+			cut(true)
+			<-time.After(after)
+			leader.kill(true)
+			s.open.Wait()
+			s.atMost("longest wait", longestWait(users), time.Second)
+			closeAll(users)
+			cut(false)
+			leader.start()
+		}
+	})
+}
+
+// A replica stays ready while it passes two silent processors. Otherwise a balancer would close its connections.
+func TestReplicaPassesTwoSilentProcessors(t *testing.T) {
+	inShop(t, 1, ms, nil, func(s *shop) {
+		replica := s.replicas[0]
+		// The pairs follow each other, so a replica that has left one pair is soon at the beginning of the next.
+		for i := 0; i < 2*len(s.machines); i += 2 {
+			s.await(time.Minute, "a healthy cluster", s.settled())
+			m := s.machines[i%len(s.machines)]
+			cut := func(on bool) {
+				for _, silent := range []*machine{m, s.machines[(i+1)%len(s.machines)]} {
+					s.connect(replica.id, silent.id, func(r *simulated.Route) { r.Cut = on })
+				}
+			}
+			cut(true)
+			for end := time.Now().Add(3 * time.Second); time.Now().Before(end); <-time.After(20 * ms) {
+				if !s.isReady(replica) {
+					s.t.Fatalf("not ready without %s and the next one", m.id)
+				}
+			}
+			cut(false)
+		}
+	})
+}
+
+func (s *shop) isReady(m *machine) bool {
+	req, err := http.NewRequestWithContext(s.t.Context(), http.MethodGet, "http://"+m.apiAddr()+"/readyz", nil)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	resp, err := s.http.Do(req)
+	if err != nil {
+		return false
+	}
+	return resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
+}
+
+// After one slow answer a replica returns to the processor whose events it reads. Otherwise its subscribers would get
+// no tx_failed any more.
+func TestReplicaReturnsToItsProcessor(t *testing.T) {
+	inShop(t, 1, ms, nil, func(s *shop) {
+		replica := s.replicas[0]
+		u := s.newUser(s.replicas[:1], 0)
+		defer u.Close()
+		ctx, cancel := context.WithCancel(context.Background())
+		var reading sync.WaitGroup
+		defer reading.Wait()
+		defer cancel()
+		var failed atomic.Int64
+		reading.Go(func() {
+			for e := range u.Events(ctx, 0) {
+				if e.TxFailed != nil {
+					failed.Add(1)
+				}
+			}
+		})
+		for i, m := range s.machines { // one of them is the watched one
+			s.serve([]*user{u}, time.Second)
+			s.open.Wait()
+			s.connect(replica.id, m.id, func(r *simulated.Route) { r.Delay = 50 * ms })
+			s.call(u, true)
+			s.connect(replica.id, m.id, func(r *simulated.Route) { r.Delay = ms / 2 })
+			<-time.After(500 * ms)
+			unfunded, err := client.BuildTransfer(client.Chain{ID: chainID}, newKey(uint64(i), 10, 0), 0,
+				client.Transfer{To: s.receiver, Amount: "1"})
+			if err == nil {
+				_, err = u.SubmitAsync(ctx, unfunded)
+			}
+			<-time.After(time.Second)
+			if got := failed.Swap(0); err != nil || got != 1 {
+				s.t.Errorf("after a slow answer of %s: %d failures reported, error %v", m.id, got, err)
+			}
+		}
+	})
 }
 
 // Without a fault the clients send at most 5 % more requests than they have calls.

@@ -24,9 +24,9 @@ import (
 var _ server.Backend = (*Replica)(nil)
 
 // readyAge is how old the view of the cluster may be on a ready replica. A processor sends one ten times a second. The
-// age leaves time to turn from a silent processor to the next one. It is also how long the clients of a replica that is
-// cut off wait, before their balancer or their event stream turns to another node.
-const readyAge = viewPatience + 500*time.Millisecond
+// age leaves time to pass two silent processors, which five nodes survive. It is also how long the clients of a replica
+// that is cut off wait, before their balancer or their event stream turns to another node.
+const readyAge = 2*viewPatience + 200*time.Millisecond
 
 // Ready returns nil if this replica has caught up with a cluster that has a leader.
 func (r *Replica) Ready() error {

@@ -20,7 +20,7 @@ import (
 
 const (
 	// viewPatience is how long a processor may be silent before the replica turns to another one.
-	viewPatience = time.Second
+	viewPatience = 800 * time.Millisecond
 	// viewRetry is the pause after all processors have failed.
 	viewRetry = 100 * time.Millisecond
 )
@@ -124,9 +124,9 @@ func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
 		hadLeader = hasLeader
 		if hasLeader {
 			patience.Reset(viewPatience)
-			if !useful {
-				r.upstream.txs.Prefer(url) // so that the events of its transactions arrive here
-			}
+			// Only the watched processor reports the failures of its transactions here. The client may have left it
+			// after one slow answer. A dead processor sends no views, and so is not preferred again.
+			r.upstream.txs.Prefer(url)
 			useful = true
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"iter"
 	"net/url"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -157,6 +158,9 @@ type fetched struct {
 
 // fetchHedged returns the first valid answer for a range. It asks the peers in their order: the next one when a peer
 // has failed, or has not answered within delay.
+//
+// While a peer is silent, those that lacked the blocks are asked again. The silent one may be a leader that has died
+// right after its commit, and the others then have the block as soon as they have a new leader.
 func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Duration, from, to block.Height,
 ) (fetched, error) {
 	var requests sync.WaitGroup
@@ -174,14 +178,17 @@ func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Du
 		c.recordResult(ctx, s, got.err)
 		results <- got
 	}
-	err := fmt.Errorf("fetch block %d: %w", from, ErrNoPeer)
+	failures := map[string]error{} // the newest one of each peer
+	var lacking []*source
 	for waiting := 0; waiting+len(peers) > 0; {
-		var next <-chan time.Time // never, if all were asked
+		var next <-chan time.Time // never, if no peer is left to ask
+		if len(peers)+len(lacking) > 0 {
+			next = time.After(delay)
+		}
 		if len(peers) > 0 {
 			s := peers[0]
 			peers = peers[1:]
 			waiting++
-			next = time.After(delay)
 			requests.Go(func() { ask(s) })
 		}
 		select {
@@ -190,9 +197,20 @@ func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Du
 				return got, nil
 			}
 			waiting--
-			err = fmt.Errorf("%w; %s: %w", err, got.source.Name, got.err)
+			failures[got.source.Name] = got.err
+			if errors.Is(got.err, errNotFound) {
+				lacking = append(lacking, got.source)
+			}
 		case <-next:
+			if len(peers) == 0 {
+				peers = lacking
+				lacking = nil
+			}
 		}
+	}
+	err := fmt.Errorf("fetch block %d: %w", from, ErrNoPeer)
+	for _, name := range slices.Sorted(maps.Keys(failures)) {
+		err = fmt.Errorf("%w; %s: %w", err, name, failures[name])
 	}
 	return fetched{}, err
 }
