@@ -27,5 +27,5 @@ func (c *Client) Deposit(ctx context.Context, bridge string, tx block.Hash) (api
 // not verify the signature.
 func (c *Client) Statement(ctx context.Context, h Height) (api.Statement, error) {
 	path := "/v1/approver/statement?height=" + formatHeight(h)
-	return get[api.Statement](ctx, c, path, smallAnswerBytes)
+	return getHistory[api.Statement](ctx, c, path, smallAnswerBytes)
 }

@@ -77,7 +77,7 @@ type Options struct {
 	// of it is random. The defaults are 100 ms and 3 s.
 	BackoffMin, BackoffMax time.Duration
 	// StreamSilence is the time without data after which an event stream counts as broken. The default is 1.2 s, which
-	// is three heartbeats of a node. While no node's stream works, the time to connect doubles with each round,
+	// is three heartbeats of a node. While no node answers at all, the time to connect doubles with each round,
 	// for slow networks and name servers.
 	StreamSilence time.Duration
 }
@@ -90,9 +90,7 @@ type Client struct {
 	chain   atomic.Pointer[Chain] // as reported by the nodes
 	next    atomic.Uint64         // index of the first node to use: the last one that gave a final answer
 
-	// Reads and writes have their own latencies: a slow disk delays only writes, and a large answer only reads.
-	readLatencies  hedge.Estimator
-	writeLatencies hedge.Estimator
+	latencies [kinds]hedge.Estimator
 
 	gatherers map[string]*gatherer // by the URL to which they post; never changed
 }

@@ -15,7 +15,8 @@
 //   - If the context ends first, the error is [ErrUnavailable] (the transaction was not proposed) or
 //     [ErrUnknownOutcome] (it may or may not become final: submit the same transaction again).
 //
-// Reads work in the same way, and so does [Client.DryRun], which shows what a transaction would do.
+// Reads work in the same way, and so does [Client.DryRun], which shows what a transaction would do. The
+// client stays with any node that answers, so all of its nodes should keep the same history and index.
 //
 // # Many transactions
 //

@@ -73,27 +73,33 @@ func (c *Client) events(ctx context.Context, from block.Height, query string) it
 			r.setPosition(from - 1)
 		}
 		node := int(c.next.Load())
-		failures := 0 // consecutive attempts without an event or a heartbeat
+		failures := 0     // attempts since a node last began a stream
+		var refusal error // of one of those attempts
 		for ctx.Err() == nil {
-			r.progress = false
+			r.began = false
 			const mostDoublings = 5
 			err := r.read(ctx, c.urls[node], c.opts.StreamSilence<<min(failures/len(c.urls), mostDoublings))
 			switch {
 			case r.stopped || ctx.Err() != nil:
 				return
-			case err != nil && classify(err) == final:
-				yield(Event{}, fmt.Errorf("events of %s: %w", c.urls[node], err))
-				return
-			case r.progress:
+			case r.began:
 				failures = 0
+				refusal = nil
+			case classify(err) == final:
+				failures++
+				refusal = fmt.Errorf("events of %s: %w", c.urls[node], err)
 			default:
 				failures++
 			}
 			node = (node + 1) % len(c.urls)
-			// The first round over all nodes does not wait.
-			if rounds := failures / len(c.urls); failures == 0 || rounds > 0 {
-				wait.Sleep(ctx, c.backoff(max(rounds-1, 0), err))
+			if failures%len(c.urls) != 0 {
+				continue // the next node may work, also if this one has pruned the blocks
 			}
+			if refusal != nil {
+				yield(Event{}, refusal)
+				return
+			}
+			wait.Sleep(ctx, c.backoff(max(failures/len(c.urls)-1, 0), err))
 		}
 	}
 }
@@ -107,7 +113,7 @@ type eventReader struct {
 	query         string
 	yield         func(Event, error) bool
 	stopped       bool         // the loop has ended
-	progress      bool         // this connection had an event or a heartbeat
+	began         bool         // the node of this connection has answered with a stream
 	positionKnown bool         // last is valid; otherwise the sequence starts with the next block
 	last          block.Height // last yielded block, or the one before the first
 }
@@ -128,8 +134,8 @@ func (w *watchedBody) Read(p []byte) (int, error) {
 	return w.body.Read(p)
 }
 
-// read reads the stream of one node until it breaks or is silent. patience is the silence that is tolerated before the
-// first event or heartbeat. read returns nil only if the loop has ended.
+// read reads the stream of one node until it breaks or is silent. patience is the time that the node gets to begin the
+// stream. read returns nil only if the loop has ended.
 func (r *eventReader) read(ctx context.Context, base string, patience time.Duration) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -152,8 +158,8 @@ func (r *eventReader) read(ctx context.Context, base string, patience time.Durat
 		}
 		return apiError(resp, data)
 	}
-	body := &watchedBody{body: resp.Body, timer: timer, silence: patience}
-	lines := bufio.NewScanner(body)
+	r.began = true
+	lines := bufio.NewScanner(&watchedBody{body: resp.Body, timer: timer, silence: r.c.opts.StreamSilence})
 	lines.Buffer(nil, maxEventLine)
 	var id, typ string
 	var data []byte
@@ -162,9 +168,6 @@ func (r *eventReader) read(ctx context.Context, base string, patience time.Durat
 		if len(line) == 0 {
 			if err := r.dispatch(id, api.EventType(typ), data); err != nil || r.stopped {
 				return err
-			}
-			if r.progress {
-				body.silence = r.c.opts.StreamSilence
 			}
 			id = ""
 			typ = ""
@@ -175,7 +178,6 @@ func (r *eventReader) read(ctx context.Context, base string, patience time.Durat
 		value = bytes.TrimPrefix(value, []byte(" "))
 		switch string(field) {
 		case "": // a comment, which nodes send as their heartbeat
-			r.progress = true
 		case "id":
 			id = string(value)
 		case "event":
@@ -212,7 +214,6 @@ func (r *eventReader) dispatch(id string, typ api.EventType, data []byte) error 
 	if err != nil {
 		return err
 	}
-	r.progress = true
 	if e.Block != nil {
 		if r.positionKnown && e.Block.Height <= r.last {
 			return nil

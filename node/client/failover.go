@@ -14,6 +14,20 @@ import (
 // three times as long. That is still within an election at the fastest timing, when two nodes are cut off together.
 const leastHedge = 40 * time.Millisecond
 
+// kind is a kind of call. Each has its own usual latency: a slow disk delays only writes, and a long list or a search
+// takes longer than a payment or a balance.
+type kind int
+
+const (
+	write       kind = iota // one transaction
+	listWrite               // a list of SubmitAll
+	stateRead               // of the present state, which every node has
+	historyRead             // of blocks, receipts or the index, which some nodes lack
+	kinds
+)
+
+func (k kind) writes() bool { return k == write || k == listWrite }
+
 // target is the state of one node during a call.
 type target struct {
 	index   int
@@ -32,12 +46,11 @@ type result[T any] struct {
 
 // call is a request that is sent to one or more nodes until an answer is final. Only the goroutine of anyNode uses it.
 type call[T any] struct {
-	client    *Client
-	reads     bool // the request only reads
-	latencies *hedge.Estimator
-	targets   []*target
-	results   chan result[T] // buffered for all targets, so that attempts never block
-	busy      int
+	client  *Client
+	kind    kind
+	targets []*target
+	results chan result[T] // buffered for all targets, so that attempts never block
+	busy    int
 
 	// hedge is the time that the first node gets for its answer.
 	hedge time.Duration
@@ -52,12 +65,12 @@ type call[T any] struct {
 // a while, the next node is used at the same time. The error at the end of ctx is [ErrUnavailable] or, unless the
 // request only reads, [ErrUnknownOutcome]. attempt must be safe to repeat and to run concurrently.
 func anyNode[T any](
-	ctx context.Context, c *Client, reads bool, attempt func(ctx context.Context, base string) (T, error),
+	ctx context.Context, c *Client, k kind, attempt func(ctx context.Context, base string) (T, error),
 ) (T, error) {
 	running, cancel := context.WithCancel(ctx)
 	defer cancel() // cancels the remaining attempts
 
-	r := newCall[T](c, reads)
+	r := newCall[T](c, k)
 	for ctx.Err() == nil {
 		next, wait := r.nextTarget()
 		if next != nil && wait <= 0 {
@@ -94,12 +107,9 @@ func anyNode[T any](
 
 // newCall returns a call that begins with the node that has answered last. The nodes that had failed before that answer
 // therefore come last.
-func newCall[T any](c *Client, reads bool) *call[T] {
-	r := &call[T]{client: c, reads: reads, latencies: &c.writeLatencies, results: make(chan result[T], len(c.urls))}
-	if reads {
-		r.latencies = &c.readLatencies
-	}
-	r.hedge = orDefault(c.opts.Hedge, r.latencies.Delay(leastHedge))
+func newCall[T any](c *Client, k kind) *call[T] {
+	r := &call[T]{client: c, kind: k, results: make(chan result[T], len(c.urls))}
+	r.hedge = orDefault(c.opts.Hedge, c.latencies[k].Delay(leastHedge))
 	first := int(c.next.Load())
 	for i := range c.urls {
 		r.targets = append(r.targets, &target{index: (first + i) % len(c.urls)})
@@ -152,7 +162,7 @@ func (c *call[T]) onResult(got result[T]) bool {
 	case final:
 		return true
 	case unknown:
-		c.maybeProposed = !c.reads
+		c.maybeProposed = c.kind.writes()
 	case notProposed:
 	}
 	c.last = fmt.Errorf("%s: %w", c.client.urls[t.index], got.err)
@@ -167,29 +177,45 @@ func (c *call[T]) onResult(got result[T]) bool {
 // when the other nodes have refused it too (raftify/PROTOCOL.md, T3). And a node that is behind answers not_found where
 // a slower one has the data.
 func (c *call[T]) conclude(first result[T], endAttempts func()) (T, error) {
-	c.client.next.Store(uint64(first.target.index))
-	c.latencies.Observe(first.target.sentAt)
-	if first.err == nil {
-		return first.value, nil
+	// A refused write is no measure of the cluster's speed. A nonce that is too high is refused only after 2 s, and any
+	// stranger could send such transactions through the one client of a replica.
+	if first.err == nil || !c.kind.writes() {
+		c.client.latencies[c.kind].Observe(first.target.sentAt)
 	}
-	late := time.AfterFunc(c.patienceAfter(first.target), endAttempts)
-	defer late.Stop()
-	for c.busy > 0 {
-		if got := <-c.results; c.onResult(got) && got.err == nil {
-			c.client.next.Store(uint64(got.target.index))
-			return got.value, nil
+	best := first
+	if first.err != nil {
+		late := time.AfterFunc(c.patienceAfter(first), endAttempts)
+		defer late.Stop()
+	}
+	for best.err != nil && c.busy > 0 {
+		got := <-c.results
+		if !c.onResult(got) {
+			continue
+		}
+		// Of two refusals, that of the node which was asked first counts. So the client does not leave that node just
+		// because it was slow once.
+		if got.err == nil || got.target.sentAt.Before(best.target.sentAt) {
+			best = got
 		}
 	}
-	return first.value, markEarlierAttempt(first.err, c.maybeProposed)
+	c.client.next.Store(uint64(best.target.index))
+	if best.err != nil {
+		return best.value, markEarlierAttempt(best.err, c.maybeProposed)
+	}
+	return best.value, nil
 }
 
-// patienceAfter returns how long the open attempts may still take, now that one node has answered. Each gets as much
-// time as that node has needed, and the hedge on top.
-func (c *call[T]) patienceAfter(answered *target) time.Duration {
+// patienceAfter returns how long the open attempts may still take, now that one node has refused.
+func (c *call[T]) patienceAfter(refusal result[T]) time.Duration {
+	if c.kind == historyRead || RefusesToken(refusal.err) {
+		// Such a refusal may be peculiar to its node, and is quick. The node that has the answer may need much longer.
+		return hedge.Longest
+	}
+	// Each attempt gets as much time as the refusing node has needed, and the hedge on top.
 	var laterBy time.Duration
 	for _, t := range c.targets {
 		if t.busy {
-			laterBy = max(laterBy, t.sentAt.Sub(answered.sentAt))
+			laterBy = max(laterBy, t.sentAt.Sub(refusal.target.sentAt))
 		}
 	}
 	return laterBy + c.hedge

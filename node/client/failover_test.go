@@ -76,11 +76,13 @@ func warmClient(t *testing.T) (*client.Client, *timedNodes) {
 	n := &timedNodes{}
 	n.become(reply{5 * ms, accept}, reply{}, reply{})
 	c, err := client.New([]string{"http://a", "http://b", "http://c"}, client.Options{HTTP: &http.Client{Transport: n}})
-	if err == nil {
-		_, err = c.Submit(t.Context(), numbered(1)[0])
-	}
 	if err != nil {
 		t.Fatal(err)
+	}
+	for _, submit := range submitters {
+		if err := submit(t.Context(), c, numbered(1)[0]); err != nil {
+			t.Fatal(err)
+		}
 	}
 	return c, n
 }
@@ -153,6 +155,101 @@ func TestShortDeadlines(t *testing.T) {
 			t.Error(err)
 		}
 		nodes.wantAsked(t, "a", "b")
+	})
+}
+
+// Transactions with a gap in their nonces are refused after 2 s. They must not delay the next failover.
+func TestRefusalsDoNotRaiseTheHedge(t *testing.T) {
+	for way, submit := range submitters {
+		synctest.Test(t, func(t *testing.T) {
+			c, nodes := warmClient(t)
+			gap := reply{2 * time.Second, refuse(409, api.CodeBadNonce)}
+			nodes.become(gap, gap, gap)
+			for range 10 {
+				if err := submit(t.Context(), c, numbered(1)[0]); !client.IsCode(err, api.CodeBadNonce) {
+					t.Fatalf("%s: %v", way, err)
+				}
+			}
+			nodes.become(reply{after: silent}, reply{5 * ms, accept}, reply{})
+			began := time.Now()
+			if err := submit(t.Context(), c, numbered(1)[0]); err != nil || time.Since(began) != 45*ms {
+				t.Errorf("%s: %v after %v", way, err, time.Since(began))
+			}
+		})
+	}
+}
+
+func answerEmpty(w http.ResponseWriter, _ *http.Request) { answer(w, 200, struct{}{}) }
+
+// Node a is slow once, and the others refuse at once for reasons of their own. The client waits for a, and keeps it.
+func TestSlowNodeOutlastsQuickRefusals(t *testing.T) {
+	search := func(ctx context.Context, c *client.Client, _ *block.Tx) error {
+		_, err := c.Search(ctx, "x")
+		return err
+	}
+	for name, c := range map[string]struct {
+		call      func(context.Context, *client.Client, *block.Tx) error
+		a, others http.HandlerFunc
+		want      api.Code
+	}{
+		"no index":     {search, answerEmpty, refuse(404, api.CodeNoIndex), ""},
+		"two refusals": {search, refuse(404, api.CodeNotFound), refuse(404, api.CodeNoIndex), api.CodeNotFound},
+		"wrong token":  {submitters["Submit"], accept, refuse(401, api.CodeBadToken), ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cl, nodes := warmClient(t)
+			for _, after := range []time.Duration{time.Second, 5 * ms} {
+				nodes.become(reply{after, c.a}, reply{ms, c.others}, reply{ms, c.others})
+				err := c.call(t.Context(), cl, numbered(1)[0])
+				if c.want == "" && err != nil || c.want != "" && !client.IsCode(err, c.want) {
+					t.Errorf("%s, with an answer after %v: %v", name, after, err)
+				}
+			}
+			nodes.wantAsked(t, "a")
+		})
+	}
+}
+
+// Slow searches do not delay the failover of a read of the state.
+func TestReadsOfHistoryHaveTheirOwnLatency(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, nodes := warmClient(t)
+		quick, slow := reply{5 * ms, answerEmpty}, reply{time.Second, answerEmpty}
+		for range 10 {
+			nodes.become(quick, quick, quick)
+			_, errState := c.ReadIndex(t.Context())
+			nodes.become(slow, slow, slow)
+			if _, err := c.Search(t.Context(), "x"); err != nil || errState != nil {
+				t.Fatal(err, errState)
+			}
+		}
+		nodes.become(reply{after: silent}, quick, quick)
+		began := time.Now()
+		if _, err := c.ReadIndex(t.Context()); err != nil || time.Since(began) != 45*ms {
+			t.Errorf("%v after %v", err, time.Since(began))
+		}
+	})
+}
+
+func streamOf(text string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, text) }
+}
+
+// For an hour a is dead, b has pruned the block, and c is not ready: it ends each stream. The subscriber neither gives
+// up nor gets slower.
+func TestStreamOutlastsALongOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, nodes := warmClient(t)
+		dead, pruned := reply{after: silent}, reply{ms, refuse(404, api.CodeNotFound)}
+		nodes.become(dead, pruned, reply{api.StreamHeartbeat, streamOf("id: 0\n\n")})
+		back := time.Now().Add(time.Hour)
+		time.AfterFunc(time.Hour, func() { nodes.become(dead, pruned, reply{ms, streamOf(blocks(1))}) })
+		for _, err := range c.Events(t.Context(), 1) {
+			if late := time.Since(back); err != nil || late > 3*time.Second {
+				t.Errorf("%v, %v after the outage", err, late)
+			}
+			break
+		}
 	})
 }
 

@@ -27,7 +27,7 @@ func (c *Client) AccountHistory(ctx context.Context, account ed25519.PublicKey, 
 		args.Set("after", q.After.String())
 	}
 	path := "/v1/accounts/" + hex.EncodeToString(account) + "/transactions?" + args.Encode()
-	return get[api.AccountHistory](ctx, c, path, indexAnswerBytes)
+	return getHistory[api.AccountHistory](ctx, c, path, indexAnswerBytes)
 }
 
 // BalancesAt returns the balances of an account after a block, from an index. The answer is [api.CodeGone] for a block
@@ -37,24 +37,24 @@ func (c *Client) BalancesAt(ctx context.Context, account ed25519.PublicKey, at a
 	if at.Time != nil {
 		query = "?time=" + strconv.FormatInt(*at.Time, 10)
 	}
-	return get[api.Balances](ctx, c, "/v1/accounts/"+hex.EncodeToString(account)+query, indexAnswerBytes)
+	return getHistory[api.Balances](ctx, c, "/v1/accounts/"+hex.EncodeToString(account)+query, indexAnswerBytes)
 }
 
 // Assets returns a page of all assets, from an index. after is empty, or Next of the page before. Limit 0 is the node's
 // default.
 func (c *Client) Assets(ctx context.Context, after string, limit int) (api.Assets, error) {
-	return get[api.Assets](ctx, c, "/v1/assets?"+pageArgs(after, limit).Encode(), indexAnswerBytes)
+	return getHistory[api.Assets](ctx, c, "/v1/assets?"+pageArgs(after, limit).Encode(), indexAnswerBytes)
 }
 
 // AssetOwners returns an asset with a page of its owners, like [Client.Assets].
 func (c *Client) AssetOwners(ctx context.Context, asset, after string, limit int) (api.AssetOwners, error) {
 	path := "/v1/assets/" + url.PathEscape(asset) + "?" + pageArgs(after, limit).Encode()
-	return get[api.AssetOwners](ctx, c, path, indexAnswerBytes)
+	return getHistory[api.AssetOwners](ctx, c, path, indexAnswerBytes)
 }
 
 // Search returns what an index finds for a height, or for the beginning of an asset's name, a key or a hash.
 func (c *Client) Search(ctx context.Context, text string) (api.Search, error) {
-	return get[api.Search](ctx, c, "/v1/search?q="+url.QueryEscape(text), indexAnswerBytes)
+	return getHistory[api.Search](ctx, c, "/v1/search?q="+url.QueryEscape(text), indexAnswerBytes)
 }
 
 func pageArgs(after string, limit int) url.Values {

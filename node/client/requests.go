@@ -33,7 +33,7 @@ const (
 // Receipt returns the receipt of a final transaction. If the answering node has none, the error is an [*APIError] with
 // the code not_found. The transaction may still become final, or be older than the receipts that the nodes keep.
 func (c *Client) Receipt(ctx context.Context, hash block.Hash) (Receipt, error) {
-	return get[Receipt](ctx, c, "/v1/transactions/"+hash.String(), receiptAnswerBytes)
+	return getHistory[Receipt](ctx, c, "/v1/transactions/"+hash.String(), receiptAnswerBytes)
 }
 
 // Account returns an account. The read is linearizable: it includes every transaction that was answered as final before
@@ -87,7 +87,7 @@ func (c *Client) LatestBlock(ctx context.Context) (*Block, error) {
 }
 
 func (c *Client) block(ctx context.Context, name string) (*Block, error) {
-	b, err := get[*Block](ctx, c, "/v1/blocks/"+name, blockAnswerBytes)
+	b, err := getHistory[*Block](ctx, c, "/v1/blocks/"+name, blockAnswerBytes)
 	if err == nil {
 		err = c.checkChain(b)
 	}
@@ -101,7 +101,7 @@ func (c *Client) block(ctx context.Context, name string) (*Block, error) {
 // fewer if they are large. An empty result means that the answering node has no such blocks.
 func (c *Client) Blocks(ctx context.Context, from block.Height, limit int) ([]*Block, error) {
 	path := "/v1/blocks?from=" + formatHeight(from) + "&limit=" + strconv.Itoa(limit)
-	blocks, err := get[api.Blocks](ctx, c, path, blockAnswerBytes)
+	blocks, err := getHistory[api.Blocks](ctx, c, path, blockAnswerBytes)
 	if err == nil {
 		err = c.checkChain(blocks.Blocks...)
 	}
@@ -141,9 +141,18 @@ func (c *Client) ClusterOf(ctx context.Context, url string) (api.Cluster, error)
 	return view, nil
 }
 
-// get sends a GET request to any node.
+// get reads from the state of any node.
 func get[T any](ctx context.Context, c *Client, path string, maxBytes int64) (T, error) {
-	value, err := anyNode(ctx, c, true, func(ctx context.Context, base string) (T, error) {
+	return getKind[T](ctx, c, stateRead, path, maxBytes)
+}
+
+// getHistory is get for data that some nodes lack, see historyRead.
+func getHistory[T any](ctx context.Context, c *Client, path string, maxBytes int64) (T, error) {
+	return getKind[T](ctx, c, historyRead, path, maxBytes)
+}
+
+func getKind[T any](ctx context.Context, c *Client, k kind, path string, maxBytes int64) (T, error) {
+	value, err := anyNode(ctx, c, k, func(ctx context.Context, base string) (T, error) {
 		var value T
 		err := c.do(ctx, http.MethodGet, base+path, nil, maxBytes, &value)
 		return value, err

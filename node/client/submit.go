@@ -41,7 +41,7 @@ func (c *Client) submit(ctx context.Context, tx *block.Tx, wait api.Wait) (Recei
 	if err != nil {
 		return Receipt{}, fmt.Errorf("submit %s: %w", tx.Hash(), err)
 	}
-	r, err := anyNode(ctx, c, false, func(ctx context.Context, base string) (Receipt, error) {
+	r, err := anyNode(ctx, c, write, func(ctx context.Context, base string) (Receipt, error) {
 		got := c.gatherers[submitURL(base, wait)].send(ctx, req)
 		return got.Receipt, got.Err
 	})
@@ -102,7 +102,7 @@ type listCall struct {
 func (l *listCall) run(ctx context.Context) []Outcome {
 	// A list without a valid transaction has nothing to send.
 	if slices.ContainsFunc(l.list, func(s *submission) bool { return !s.final }) {
-		_, _ = anyNode(ctx, l.client, false, l.attempt) // each submission has its own result
+		_, _ = anyNode(ctx, l.client, listWrite, l.attempt) // each submission has its own result
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -157,13 +157,13 @@ func (l *listCall) attempt(ctx context.Context, base string) (struct{}, error) {
 // record records the outcome of one attempt. A receipt replaces the refusal of another node, and nothing else replaces
 // a final outcome.
 func (s *submission) record(got Outcome) {
-	kind := classify(got.Err)
-	if kind == unknown {
+	class := classify(got.Err)
+	if class == unknown {
 		s.maybeProposed = true
 	}
 	if !s.final || got.Err == nil {
 		s.outcome = got
-		s.final = kind == final
+		s.final = class == final
 	}
 }
 

@@ -5,7 +5,7 @@ import { type EventOptions, EventStream } from './events.js';
 import { pause, textOf, within } from './http.js';
 import { parse, stringify } from './json.js';
 import type { Signer } from './keys.js';
-import { type NodeOptions, Nodes, backoffMs } from './nodes.js';
+import { type NodeOptions, Nodes, type Question, backoffMs } from './nodes.js';
 import { type Arguments, Sender, type SenderOptions, methods } from './sender.js';
 import { transactionHash } from './transaction.js';
 import type {
@@ -142,22 +142,23 @@ export class Client<A extends Application = Untyped> {
    */
   dryRun({ payload }: { payload: string }, options?: CallOptions): Promise<DryRun<A>> {
     const body = JSON.stringify({ payload });
-    return this.#believe(options, async (node, signal) =>
-      parse(await textOf(await this.#nodes.request(`${node}/v1/transactions?dry_run=1`, signal, body))),
-    );
+    const url = (node: string) => `${node}/v1/transactions?dry_run=1`;
+    return this.#believe(options, {
+      ask: async (node, signal) => parse(await textOf(await this.#nodes.request(url(node), signal, body))),
+    });
   }
 
   /** Returns the JSON of any path of the API, such as "/v1/status". This is the word of one node, and not verified. */
   unverified<T = unknown>(path: string, options?: CallOptions): Promise<T> {
-    return this.#believe(options, (node, signal) => this.#nodes.getJSON(node + path, signal));
+    return this.#believe(options, { history: true, ask: (node, signal) => this.#nodes.getJSON(node + path, signal) });
   }
 
   #call<T>(options: CallOptions | undefined, run: (signal: AbortSignal) => Promise<T>): Promise<T> {
     return within(options?.signal, this.#timeoutMs, run);
   }
 
-  #believe<T>(options: CallOptions | undefined, ask: (node: string, signal: AbortSignal) => Promise<T>): Promise<T> {
-    return this.#call(options, async (signal) => (await this.#nodes.agree({ ask, single: true }, signal))[0]);
+  #believe<T>(options: CallOptions | undefined, question: Question<T>): Promise<T> {
+    return this.#call(options, async (signal) => (await this.#nodes.agree({ ...question, single: true }, signal))[0]);
   }
 
   async #agreeOnReceipt(hash: string, signal: AbortSignal, transaction?: Transaction): Promise<Receipt<A>> {
@@ -167,6 +168,7 @@ export class Client<A extends Application = Untyped> {
     const [text] = await this.#nodes.agree<string>(
       {
         transaction,
+        history: !transaction,
         ask: async (node, signal) => {
           const url = `${node}/v1/transactions${body ? '' : `/${hash}`}`;
           const text = await textOf(await this.#nodes.request(url, signal, body));

@@ -62,7 +62,7 @@ export class EventStream {
   #failures = 0;
   /** How often a node has been too slow since then. Each time the next one gets more time. */
   #timeouts = 0;
-  /** Connections in a row that have had neither an event nor a heartbeat. */
+  /** Connections in a row on which no stream has begun. */
   #silent = 0;
 
   constructor(
@@ -95,9 +95,9 @@ export class EventStream {
       }
       if (this.#failures++ === 0) refused.clear();
       if (outcomeOf(failure) === 'final') refused.add(node);
-      const rounds = Math.floor(this.#failures / urls.length); // the first round over all nodes does not wait
+      const rounds = Math.floor(this.#failures / urls.length);
       if (rounds > 0 && refused.has(node) && refused.size >= this.nodes.witnesses) throw failure;
-      if (rounds > 0) await pause(parent, backoffMs(rounds, failure));
+      if (this.#failures % urls.length === 0) await pause(parent, backoffMs(rounds, failure));
     }
   }
 
@@ -114,6 +114,7 @@ export class EventStream {
           const frames = this.nodes.frames(allEvents(node, from), signal, () => Infinity); // agree asks other nodes
           return (await blocksOf(node, frames).next()).value!.previous_hash;
         },
+        history: true,
         key: JSON.stringify,
         refuted: () => true,
       },
@@ -123,14 +124,13 @@ export class EventStream {
   }
 
   /**
-   * Yields the entries of a stream, and throws when its heartbeats stop. While no node's stream works, the time to
+   * Yields the entries of a stream, and throws when its heartbeats stop. While no node answers at all, the time to
    * connect doubles with each round over the nodes, for slow networks and name servers.
    */
   async *#frames(url: string, signal: AbortSignal): AsyncGenerator<Frame, never> {
     const rounds = Math.floor(this.#silent++ / this.nodes.order.length);
     let silenceMs = deadStreamMs * 2 ** Math.min(rounds, 5);
     const frames = this.nodes.frames(url, signal, () => silenceMs);
-    yield (await frames.next()).value; // only the position, which a node sends at once
     for (;;) {
       const { value } = await frames.next();
       this.#silent = 0;

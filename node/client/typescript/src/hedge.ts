@@ -3,7 +3,7 @@
 
 const initialMs = 250;
 const leastMs = 40;
-const longestMs = 3000;
+export const longestMs = 3000;
 /** A sample is the highest latency among the answers of one period, so a change of the leader is one sample. */
 const periodMs = 100;
 const samples = 128;

@@ -10,7 +10,8 @@ export async function within<T>(
   run: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   const { signal, end } = child(parent);
-  const timer = setTimeout(() => end(new Error(`no answer within ${ms} ms`)), Math.min(ms, 2 ** 31 - 1));
+  const timeOut = () => end(new DOMException(`no answer within ${ms} ms`, 'TimeoutError')); // as AbortSignal.timeout
+  const timer = setTimeout(timeOut, Math.min(ms, 2 ** 31 - 1));
   try {
     return await run(signal);
   } finally {

@@ -9,7 +9,7 @@ import {
   outcomeOf,
   refusesToken,
 } from './errors.js';
-import { Estimator } from './hedge.js';
+import { Estimator, longestMs } from './hedge.js';
 import { type Frame, child, frames, pause, request, textOf, within } from './http.js';
 import { parse } from './json.js';
 import type { Transaction } from './types.js';
@@ -49,6 +49,8 @@ export interface Question<T> {
   round?: number;
   /** Reports whether an answer cannot be honest, given the agreeing ones. */
   refuted?(value: T, agreed: T[]): boolean;
+  /** It asks for blocks, receipts or the index, which some nodes lack. */
+  history?: boolean;
   /** The transaction that `ask` sends. */
   transaction?: Transaction;
 }
@@ -81,8 +83,9 @@ export class Nodes {
   order: string[];
   readonly witnesses: number;
   readonly #hedgeMs: number | undefined;
-  /** Reads and writes have their own latencies: a slow disk delays only writes, and a large answer only reads. */
+  /** Each kind has its own latency: a slow disk delays only writes, and a search takes longer than a balance. */
   readonly #reads = new Estimator();
+  readonly #historyReads = new Estimator();
   readonly #writes = new Estimator();
   readonly #token: string | undefined;
   readonly #onLie: (lie: VerificationError) => void;
@@ -143,7 +146,7 @@ export class Nodes {
         const agreed = enough.find((group) => !group[0].answer!.refusal) ?? enough[0];
         const now = performance.now();
         if (agreed) {
-          const patienceMs = agreed[0].answer!.refusal ? refusalWaitsUntil(agreed, targets, hedgeMs) - now : 0;
+          const patienceMs = agreed[0].answer!.refusal ? refusalWaitsUntil(q, agreed, targets, hedgeMs) - now : 0;
           if (patienceMs <= 0) return this.#conclude(q, agreed, targets);
           await pause(signal, patienceMs, Promise.race(running));
           continue;
@@ -171,7 +174,9 @@ export class Nodes {
     } finally {
       end();
     }
-    this.#preferAnswering(targets);
+    // Otherwise a caller whose timeouts are shorter than the hedge would only ever ask the same silent node. A call
+    // that was cancelled says nothing about the nodes.
+    if (parent.reason?.name === 'TimeoutError') this.#preferAnswering(targets);
     const cause = lastFailure ?? parent.reason;
     // A node that has the bytes can submit them, whatever it has answered.
     if (q.transaction && targets.some((t) => t.tries > 0)) throw new UnknownOutcomeError(q.transaction, cause);
@@ -200,7 +205,8 @@ export class Nodes {
   }
 
   #latenciesOf<T>(q: Question<T>): Estimator {
-    return q.transaction ? this.#writes : this.#reads;
+    if (q.transaction) return this.#writes;
+    return q.history ? this.#historyReads : this.#reads;
   }
 
   /** Makes this the order of the next questions, except that the nodes which were asked in vain come last. */
@@ -211,9 +217,11 @@ export class Nodes {
 
   #conclude<T>(q: Question<T>, agreed: Target<T>[], targets: Target<T>[]): T[] {
     const others = targets.filter((t) => !agreed.includes(t));
-    this.#preferAnswering([...agreed, ...others]);
-    this.#latenciesOf(q).observe(Math.max(...agreed.map((t) => t.tookMs)));
+    // After a refusal the order stays: a node that lacks the data must not displace one that was slow once.
+    this.#preferAnswering(agreed[0].answer!.refusal ? targets : [...agreed, ...others]);
     const { refusal } = agreed[0].answer!;
+    // A refused write is no measure of the cluster's speed: a nonce that is too high is refused only after 2 s.
+    if (!refusal || !q.transaction) this.#latenciesOf(q).observe(Math.max(...agreed.map((t) => t.tookMs)));
     if (refusal) {
       const elsewhere = !!q.transaction && targets.some((t) => mayHaveTransaction(t) || t.answer?.value);
       if (elsewhere && refusesToken(refusal)) throw new UnknownOutcomeError(q.transaction!, refusal);
@@ -239,9 +247,11 @@ const mayHaveTransaction = (t: Target<unknown>) => t.mayHaveTransaction || t.slo
  * copy of a transaction, so the refusal is certain only when they have refused it too. An attempt gets as much time as
  * the refusing nodes have needed, and the hedge on top.
  */
-function refusalWaitsUntil(refusing: Target<unknown>[], targets: Target<unknown>[], hedgeMs: number): number {
+function refusalWaitsUntil<T>(q: Question<T>, refusing: Target<T>[], targets: Target<T>[], hedgeMs: number): number {
   const running = targets.filter((t) => t.slowAt !== undefined);
   if (running.length === 0) return -Infinity;
   const sentAt = Math.max(...[...running, ...refusing].map((t) => t.sentAt));
+  // Such a refusal may be peculiar to its node, and is quick. The node that has the answer may need much longer.
+  if (q.history || refusesToken(refusing[0].answer!.refusal)) return sentAt + longestMs;
   return sentAt + Math.max(...refusing.map((t) => t.tookMs)) + hedgeMs;
 }

@@ -121,6 +121,7 @@ export class Verifier {
     const [block] = await this.#nodes.agree(
       {
         single: true,
+        history: true,
         ask: async (node, signal) => {
           const shown: Block = await this.#nodes.getJSON(`${node}/v1/blocks/${height}`, signal, maxBlockChars);
           if (height > 0 && shown?.signer !== this.#signers!.at(height)) await this.newestEvents(signal); // a new key?

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ApiError } from '../dist/errors.js';
 import { EventStream } from '../dist/events.js';
+import { within } from '../dist/http.js';
 import { Nodes } from '../dist/nodes.js';
 
 const urls = [1, 2, 3, 4, 5].map((i) => `http://node${i}`);
@@ -119,5 +120,57 @@ test('a stream goes on within 3 s after two silent nodes', (t) =>
     const began = performance.now();
     assert.equal((await events.next()).value.height, 2);
     assert.ok(performance.now() - began <= 3000);
+    await events.return();
+  }));
+
+test('slow refusals do not delay the next failover', (t) =>
+  inVirtualTime(t, async () => {
+    const user = new User();
+    await user.warmUp();
+    user.answer = () => sleep(2000).then(() => Promise.reject(new ApiError(409, 'bad_nonce', 'too high')));
+    for (let i = 0; i < 10; i++) await assert.rejects(user.submit());
+    const [dead] = user.nodes.order;
+    user.answer = (node) => (node === dead ? never : sleep(5));
+    assert.equal(await user.submit(), 45);
+  }));
+
+test('a node that is slow once outlasts the quick refusals of nodes without the data', (t) =>
+  inVirtualTime(t, async () => {
+    const nodes = new Nodes({ nodes: urls });
+    const noIndex = () => sleep(2).then(() => Promise.reject(new ApiError(404, 'no_index', 'no index')));
+    for (const ms of [2, 1000, 2]) {
+      const ask = (node) => (node === urls[0] ? sleep(ms).then(() => 'found') : noIndex());
+      assert.deepEqual(await nodes.agree({ single: true, history: true, ask }, forever), ['found']);
+    }
+  }));
+
+test('a timeout moves a node to the end, and a cancellation does not', (t) =>
+  inVirtualTime(t, async () => {
+    const nodes = new Nodes({ nodes: urls });
+    const question = { single: true, ask: () => never };
+    const caller = new AbortController();
+    setTimeout(() => caller.abort(), 1);
+    await assert.rejects(nodes.agree(question, caller.signal));
+    assert.equal(nodes.order[0], urls[0]);
+    await assert.rejects(within(undefined, 1, (signal) => nodes.agree(question, signal)));
+    assert.equal(nodes.order[0], urls[1]);
+  }));
+
+test('a stream goes on soon after a long time without a quorum', (t) =>
+  inVirtualTime(t, async () => {
+    const back = 200_000;
+    t.mock.method(globalThis, 'fetch', async (url) => {
+      if (urls.slice(0, 2).includes(new URL(url).origin)) return never;
+      const start = (stream) => {
+        const send = (text) => stream.enqueue(new TextEncoder().encode(text));
+        send('id: 0\n\n');
+        if (performance.now() < back) setTimeout(() => stream.close(), 400); // as a node that is not ready
+        else send('id: 1\nevent: app\ndata: {"height":1,"events":[{"type":"x","fields":{}}]}\n\n');
+      };
+      return new Response(new ReadableStream({ start }));
+    });
+    const events = new EventStream(new Nodes({ nodes: urls }), undefined, { from: 1, verify: false }).run();
+    await events.next();
+    assert.ok(performance.now() - back <= 6000, 'the longest pause between two rounds, and two silent nodes');
     await events.return();
   }));
