@@ -19,9 +19,9 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// This file has the Go code of node/docs/DEBUGGING.md, where "…" stands for any lines.
+// This file has the Go code of node/docs/SIMULATION.md, where "…" stands for any lines.
 func TestGuideHasThisCode(t *testing.T) {
-	guide, err := os.ReadFile("../docs/DEBUGGING.md")
+	guide, err := os.ReadFile("../docs/SIMULATION.md")
 	source, failed := os.ReadFile("guide_test.go")
 	if err = errors.Join(err, failed); err != nil {
 		t.Fatal(err)

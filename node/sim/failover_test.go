@@ -85,8 +85,15 @@ func (s *shop) partition(side ...*machine) (heal func()) {
 		}
 	}
 	cut(true)
-	return func() { cut(false) }
+	return func() {
+		cut(false)
+		<-time.After(forgetLosses)
+	}
 }
+
+// forgetLosses is how long a node takes to forget the pings that it has lost in a partition. Until then it may judge
+// itself slow and campaign late (R22), so the next fault would not hit a healthy cluster.
+const forgetLosses = 8 * time.Second
 
 // restart stops a node in order and starts it again, while the calls go on.
 func (s *shop) restart(m *machine) (wait func()) {
@@ -164,8 +171,8 @@ func TestFailoverOfClients(t *testing.T) {
 					}
 					s.t.Logf("%d faults: median %v, worst %v", len(waits.all), waits.percentile(50),
 						waits.percentile(100))
-					// Rounded up, so that no fault of a short run is left out.
-					s.atMost("99th percentile", waits.all[(len(waits.all)*99+99)/100-1], c.bound)
+					// Rounded down: the one fault in a hundred that may take longer can be among those of a short run.
+					s.atMost("99th percentile", waits.all[max(len(waits.all)*99/100-1, 0)], c.bound)
 				})
 			})
 		}

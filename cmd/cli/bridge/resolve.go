@@ -134,7 +134,7 @@ func describeVote(m *ledger.ResolveMessage) string {
 func (p *plan) next(b *api.Bridge, a *bridge.Audit, earlier uint64) (*ledger.ResolveMessage, error) {
 	if b.Resolutions != earlier {
 		return nil, fmt.Errorf("--earlier is %d, but the chain has executed %d resolutions. A vote accepts what they "+
-			"have taken from accounts: if one is not yours, see BRIDGE.md, A resolution that is not yours",
+			"have taken from accounts: if one is not yours, see BRIDGE.md, Unauthorized resolutions",
 			earlier, b.Resolutions)
 	}
 	i := slices.IndexFunc(p.Votes, func(v plannedVote) bool { return v.Bridge == b.Name && v.Resolutions == earlier })
