@@ -28,7 +28,8 @@ const maxEventLine = 16 << 20
 // client continues with the next node after the last block. Other events are those of the current node, and are lost
 // during an interruption.
 //
-// The sequence yields an error only if a retry is pointless, and then ends.
+// The sequence yields an error, and then ends, only if all nodes refuse the stream, or if some refuse it and the others
+// are down for 30 s.
 func (c *Client) Events(ctx context.Context, from block.Height) iter.Seq2[Event, error] {
 	return c.events(ctx, from, "")
 }
@@ -50,7 +51,7 @@ type AppFilter struct {
 // the loop ends. They start at height from, or with the next block if from is 0, and come in order, once and without
 // gaps, whatever nodes fail.
 //
-// The sequence yields an error only if a retry is pointless, and then ends.
+// The errors are those of [Client.Events].
 func (c *Client) AppEvents(ctx context.Context, from block.Height, f AppFilter) iter.Seq2[*BlockEvents, error] {
 	query := url.Values{"app": {"1"}, "type": f.Types}
 	if len(f.Account) > 0 {
@@ -72,36 +73,49 @@ func (c *Client) events(ctx context.Context, from block.Height, query string) it
 		if from > 0 {
 			r.setPosition(from - 1)
 		}
-		node := int(c.next.Load())
-		failures := 0     // attempts since a node last began a stream
-		var refusal error // of one of those attempts
-		for ctx.Err() == nil {
-			r.began = false
-			const mostDoublings = 5
-			err := r.read(ctx, c.urls[node], c.opts.StreamSilence<<min(failures/len(c.urls), mostDoublings))
-			switch {
-			case r.stopped || ctx.Err() != nil:
-				return
-			case r.began:
-				failures = 0
-				refusal = nil
-			case classify(err) == final:
-				failures++
-				refusal = fmt.Errorf("events of %s: %w", c.urls[node], err)
-			default:
-				failures++
-			}
-			node = (node + 1) % len(c.urls)
-			if failures%len(c.urls) != 0 {
-				continue // the next node may work, also if this one has pruned the blocks
-			}
-			if refusal != nil {
-				yield(Event{}, refusal)
-				return
-			}
-			wait.Sleep(ctx, c.backoff(max(failures/len(c.urls)-1, 0), err))
+		if err := r.follow(ctx); err != nil {
+			yield(Event{}, err)
 		}
 	}
+}
+
+// refusalPatience is how long a sequence waits for the nodes that are down, when the others refuse it. One of them may
+// be the only node that still has the blocks.
+const refusalPatience = 30 * time.Second
+
+// follow reads the stream of one node after the other, until ctx or the loop ends, or the nodes refuse it.
+func (r *eventReader) follow(ctx context.Context) error {
+	urls := r.c.urls
+	failures := 0 // attempts since a node last began a stream
+	failingSince := time.Now()
+	refused := map[int]bool{} // the nodes that have refused one of those attempts
+	for node := int(r.c.next.Load()); ctx.Err() == nil; node = (node + 1) % len(urls) {
+		const mostDoublings = 5
+		triedAt := time.Now()
+		r.began = false
+		err := r.read(ctx, urls[node], r.c.opts.StreamSilence<<min(failures/len(urls), mostDoublings))
+		if r.stopped || ctx.Err() != nil {
+			break
+		}
+		if r.began {
+			failures = 0
+			failingSince = time.Now()
+			clear(refused)
+			// A node may end each stream at once, for example because it cannot read the next block.
+			wait.Sleep(ctx, max(r.c.backoff(0, err), api.StreamHeartbeat-time.Since(triedAt)))
+			continue
+		}
+		if classify(err) == final {
+			refused[node] = true
+			if len(refused) == len(urls) || time.Since(failingSince) > refusalPatience {
+				return fmt.Errorf("events of %s: %w", urls[node], err)
+			}
+		}
+		if failures++; failures%len(urls) == 0 {
+			wait.Sleep(ctx, r.c.backoff(failures/len(urls)-1, err))
+		}
+	}
+	return nil
 }
 
 // errStreamEnded is returned when a node ends a stream in good order.
@@ -142,7 +156,8 @@ func (r *eventReader) read(ctx context.Context, base string, patience time.Durat
 	timer := time.AfterFunc(patience, cancel)
 	defer timer.Stop()
 
-	header := http.Header{"Accept": {"text/event-stream"}}
+	// The next stream gets a new connection. Behind a balancer, this one would lead to the node that has just failed.
+	header := http.Header{"Accept": {"text/event-stream"}, "Connection": {"close"}}
 	if r.positionKnown {
 		header.Set("Last-Event-ID", formatHeight(r.last))
 	}

@@ -177,9 +177,9 @@ func (c *call[T]) onResult(got result[T]) bool {
 // when the other nodes have refused it too (raftify/PROTOCOL.md, T3). And a node that is behind answers not_found where
 // a slower one has the data.
 func (c *call[T]) conclude(first result[T], endAttempts func()) (T, error) {
-	// A refused write is no measure of the cluster's speed. A nonce that is too high is refused only after 2 s, and any
-	// stranger could send such transactions through the one client of a replica.
-	if first.err == nil || !c.kind.writes() {
+	// A nonce that is too high is refused only after 2 s. That is no measure of the cluster's speed, and any stranger
+	// could send such transactions through the one client of a replica.
+	if !IsCode(first.err, api.CodeBadNonce) {
 		c.client.latencies[c.kind].Observe(first.target.sentAt)
 	}
 	best := first

@@ -179,6 +179,22 @@ func TestRefusalsDoNotRaiseTheHedge(t *testing.T) {
 	}
 }
 
+// The client learns the latency of a slow cluster also from lists that have a rejected transaction.
+func TestRejectionsCauseNoStorm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		no := &api.Error{Status: 422, Code: api.CodeRejected}
+		n := &listNodes{delay: 800 * ms, refusals: map[string]*api.Error{"a/5": no, "b/5": no, "c/5": no}}
+		c := newClient(t, func(o *client.Options) { *o = client.Options{HTTP: &http.Client{Transport: n}} },
+			"http://a", "http://b", "http://c")
+		for range 100 {
+			c.SubmitAll(t.Context(), numbered(10), api.WaitFinal)
+		}
+		if len(n.sizes) > 105 {
+			t.Errorf("%d requests for 100 calls", len(n.sizes))
+		}
+	})
+}
+
 func answerEmpty(w http.ResponseWriter, _ *http.Request) { answer(w, 200, struct{}{}) }
 
 // Node a is slow once, and the others refuse at once for reasons of their own. The client waits for a, and keeps it.
@@ -249,6 +265,44 @@ func TestStreamOutlastsALongOutage(t *testing.T) {
 				t.Errorf("%v, %v after the outage", err, late)
 			}
 			break
+		}
+	})
+}
+
+// Node a has the blocks and is down for a while. The others have pruned them.
+func TestStreamWaitsForTheNodeWithTheBlocks(t *testing.T) {
+	for downFor, refused := range map[time.Duration]bool{20 * time.Second: false, time.Hour: true} {
+		synctest.Test(t, func(t *testing.T) {
+			c, nodes := warmClient(t)
+			pruned := reply{ms, refuse(404, api.CodeNotFound)}
+			nodes.become(reply{ms, refuse(503, api.CodeNoLeader)}, pruned, pruned)
+			time.AfterFunc(downFor, func() { nodes.become(reply{ms, streamOf(blocks(1))}, pruned, pruned) })
+			for _, err := range c.Events(t.Context(), 1) {
+				if client.IsCode(err, api.CodeNotFound) != refused {
+					t.Errorf("down for %v: error %v", downFor, err)
+				}
+				break
+			}
+		})
+	}
+}
+
+// Streams that end at once cause no storm, and leave no connection to the node that has failed.
+func TestStreamsThatEndAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, nodes := warmClient(t)
+		ends := reply{ms, func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("Connection") != "close" {
+				t.Error("the connection would be used again")
+			}
+			streamOf("id: 0\n\n")(w, r)
+		}}
+		nodes.become(ends, ends, ends)
+		for e, err := range c.Events(within(t, time.Minute), 1) {
+			t.Errorf("event %v, error %v", e, err)
+		}
+		if most := int(time.Minute/api.StreamHeartbeat) + 1; len(nodes.asked) > most {
+			t.Errorf("%d requests in a minute, want at most %d", len(nodes.asked), most)
 		}
 	})
 }

@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -149,7 +148,9 @@ func (l *listCall) attempt(ctx context.Context, base string) (struct{}, error) {
 		if !s.final {
 			return struct{}{}, s.outcome.Err
 		}
-		refusal = cmp.Or(refusal, s.outcome.Err)
+		if refusal == nil || IsCode(s.outcome.Err, api.CodeBadNonce) { // which explains a late answer, see conclude
+			refusal = s.outcome.Err
+		}
 	}
 	return struct{}{}, refusal
 }

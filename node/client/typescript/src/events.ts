@@ -41,6 +41,10 @@ const blocksAtOnce = 4;
 const deadStreamMs = 1200;
 /** How long a node may take to send events that a proof has shown. */
 const catchUpMs = 1000;
+/** How long a stream that some nodes refuse waits for the others. One of them may be the only one with the blocks. */
+const refusalPatienceMs = 30_000;
+/** A connection that has lasted this long was of use, also if the chain had no events. */
+const usefulMs = 3000;
 /** Bounds the requests for one proof or one block. The stream tries again after it. */
 const stepMs = 60_000;
 
@@ -77,9 +81,11 @@ export class EventStream {
     this.#account = account === undefined ? undefined : accountOf(account);
     const urls = this.nodes.order;
     const refused = new Set<string>();
+    let failingSince = 0;
     for (let i = 0; !parent?.aborted; i++) {
       const node = urls[i % urls.length];
       const { signal, end } = child(parent);
+      const triedAt = performance.now();
       let failure: unknown;
       try {
         this.#position ??= await within(signal, stepMs, (signal) => this.#start(signal));
@@ -93,11 +99,20 @@ export class EventStream {
       } finally {
         end();
       }
-      if (this.#failures++ === 0) refused.clear();
-      if (outcomeOf(failure) === 'final') refused.add(node);
-      const rounds = Math.floor(this.#failures / urls.length);
-      if (rounds > 0 && refused.has(node) && refused.size >= this.nodes.witnesses) throw failure;
-      if (this.#failures % urls.length === 0) await pause(parent, backoffMs(rounds, failure));
+      const now = performance.now();
+      const isRefusal = outcomeOf(failure) === 'final';
+      const streamHasBroken = this.#silent === 0 && !isRefusal;
+      if (streamHasBroken && now - triedAt > usefulMs) this.#failures = 0;
+      if (streamHasBroken || this.#failures === 0) {
+        refused.clear();
+        failingSince = now;
+      }
+      if (isRefusal) {
+        refused.add(node);
+        const needed = now - failingSince > refusalPatienceMs ? this.nodes.witnesses : urls.length;
+        if (refused.size >= needed) throw failure;
+      }
+      if (++this.#failures % urls.length === 0) await pause(parent, backoffMs(this.#failures / urls.length, failure));
     }
   }
 

@@ -220,8 +220,8 @@ export class Nodes {
     // After a refusal the order stays: a node that lacks the data must not displace one that was slow once.
     this.#preferAnswering(agreed[0].answer!.refusal ? targets : [...agreed, ...others]);
     const { refusal } = agreed[0].answer!;
-    // A refused write is no measure of the cluster's speed: a nonce that is too high is refused only after 2 s.
-    if (!refusal || !q.transaction) this.#latenciesOf(q).observe(Math.max(...agreed.map((t) => t.tookMs)));
+    // A nonce that is too high is refused only after 2 s. That is no measure of the cluster's speed.
+    if (!hasCode(refusal, 'bad_nonce')) this.#latenciesOf(q).observe(Math.max(...agreed.map((t) => t.tookMs)));
     if (refusal) {
       const elsewhere = !!q.transaction && targets.some((t) => mayHaveTransaction(t) || t.answer?.value);
       if (elsewhere && refusesToken(refusal)) throw new UnknownOutcomeError(q.transaction!, refusal);

@@ -174,3 +174,49 @@ test('a stream goes on soon after a long time without a quorum', (t) =>
     assert.ok(performance.now() - back <= 6000, 'the longest pause between two rounds, and two silent nodes');
     await events.return();
   }));
+
+const firstEvent = 'id: 1\nevent: app\ndata: {"height":1,"events":[{"type":"x","fields":{}}]}\n\n';
+const bytes = (text) => new TextEncoder().encode(text);
+
+for (const [name, downMs, refused] of [
+  ['a stream that two nodes refuse waits for the others', 20_000, false],
+  ['a stream that two nodes refuse ends when the others stay down', 3_600_000, true],
+]) {
+  test(name, (t) =>
+    inVirtualTime(t, async () => {
+      t.mock.method(globalThis, 'fetch', async (url) => {
+        if (urls.slice(0, 2).includes(new URL(url).origin))
+          return new Response('{"error":{"code":"not_found","message":"pruned"}}', { status: 404 });
+        if (performance.now() < downMs) throw new TypeError('connection refused');
+        return new Response(new ReadableStream({ start: (stream) => stream.enqueue(bytes(firstEvent)) }));
+      });
+      const events = new EventStream(new Nodes({ nodes: urls }), undefined, { from: 1, verify: false }).run();
+      if (refused) await assert.rejects(events.next(), { code: 'not_found' });
+      else assert.equal((await events.next()).value.height, 1);
+      await events.return();
+    }),
+  );
+}
+
+test('streams that have worked do not add to the backoff, also without any event', (t) =>
+  inVirtualTime(t, async () => {
+    let lastByteAt = 0;
+    let connections = 0;
+    let longest = 0;
+    t.mock.method(globalThis, 'fetch', async () => {
+      longest = Math.max(longest, performance.now() - lastByteAt);
+      const send = async (stream) => {
+        if (++connections > 12) return stream.enqueue(bytes(firstEvent));
+        for (let heartbeats = 0; heartbeats < 20; heartbeats++) {
+          stream.enqueue(bytes(': still here\nid: 0\n\n'));
+          lastByteAt = performance.now();
+          await sleep(400);
+        }
+      };
+      return new Response(new ReadableStream({ start: (stream) => void send(stream) }));
+    });
+    const events = new EventStream(new Nodes({ nodes: [urls[0]] }), undefined, { from: 1, verify: false }).run();
+    await events.next();
+    await events.return();
+    assert.ok(longest <= 3000, `blind for ${longest} ms`);
+  }));
