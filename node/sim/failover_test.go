@@ -289,7 +289,7 @@ func TestReplicaReturnsToItsProcessor(t *testing.T) {
 			s.connect(replica.id, m.id, func(r *simulated.Route) { r.Delay = 50 * ms })
 			s.call(u, true)
 			s.connect(replica.id, m.id, func(r *simulated.Route) { r.Delay = ms / 2 })
-			<-time.After(500 * ms)
+			<-time.After(3500 * ms)
 			unfunded, err := client.BuildTransfer(client.Chain{ID: chainID}, newKey(uint64(i), 10, 0), 0,
 				client.Transfer{To: s.receiver, Amount: "1"})
 			if err == nil {
@@ -299,6 +299,33 @@ func TestReplicaReturnsToItsProcessor(t *testing.T) {
 			if got := failed.Swap(0); err != nil || got != 1 {
 				s.t.Errorf("after a slow answer of %s: %d failures reported, error %v", m.id, got, err)
 			}
+		}
+	})
+}
+
+// A replica does not keep returning to a processor that stays slow: each payment would be sent twice.
+func TestReplicaLeavesASlowProcessor(t *testing.T) {
+	inShop(t, 1, ms, nil, func(s *shop) {
+		replica := s.replicas[0]
+		u := s.newUser(s.replicas[:1], 0)
+		defer u.Close()
+		s.serve([]*user{u}, 2*time.Second)
+		s.open.Wait()
+		for _, m := range s.machines { // one of them is the watched one
+			s.connect(replica.id, m.id, func(r *simulated.Route) { r.Delay = 75 * ms })
+			hedged := 0
+			for range 20 {
+				began := time.Now()
+				s.pay(u)
+				if time.Since(began) >= 40*ms {
+					hedged++
+				}
+				<-time.After(100 * ms)
+			}
+			if hedged > 5 {
+				s.t.Errorf("%d of 20 payments have waited for %s", hedged, m.id)
+			}
+			s.connect(replica.id, m.id, func(r *simulated.Route) { r.Delay = ms / 2 })
 		}
 	})
 }

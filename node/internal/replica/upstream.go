@@ -23,6 +23,9 @@ const (
 	viewPatience = 800 * time.Millisecond
 	// viewRetry is the pause after all processors have failed.
 	viewRetry = 100 * time.Millisecond
+	// preferEvery is how often the transactions return to the watched processor. If that stays slow, each return has a
+	// few of them sent twice.
+	preferEvery = 3 * time.Second
 )
 
 // view is the state of the cluster as a processor reports it.
@@ -104,6 +107,7 @@ func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
 	patience := time.AfterFunc(viewPatience, cancel)
 	defer patience.Stop()
 	hadLeader := true
+	var preferredAt time.Time
 	for e, err := range r.upstream.each[url].ClusterEvents(ctx) {
 		if refusal, _ := errors.AsType[*api.Error](err); client.RefusesToken(err) {
 			r.upstream.refusal.Store(refusal) // the monitor reports it
@@ -124,10 +128,13 @@ func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
 		hadLeader = hasLeader
 		if hasLeader {
 			patience.Reset(viewPatience)
+			useful = true
+		}
+		if hasLeader && time.Since(preferredAt) >= preferEvery {
 			// Only the watched processor reports the failures of its transactions here. The client may have left it
 			// after one slow answer. A dead processor sends no views, and so is not preferred again.
 			r.upstream.txs.Prefer(url)
-			useful = true
+			preferredAt = time.Now()
 		}
 	}
 	return useful

@@ -178,25 +178,26 @@ func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Du
 		c.recordResult(ctx, s, got.err)
 		results <- got
 	}
-	failures := map[string]error{} // the newest one of each peer
+	began := time.Now()
+	unanswered := slices.Clone(peers) // the peers whose first answer is missing
+	failures := map[string]error{}    // the newest one of each peer
 	var lacking []*source
-	for waiting := 0; waiting+len(peers) > 0; {
-		var next <-chan time.Time // never, if no peer is left to ask
-		if len(peers)+len(lacking) > 0 {
-			next = time.After(delay)
-		}
+	for len(unanswered) > 0 {
 		if len(peers) > 0 {
 			s := peers[0]
 			peers = peers[1:]
-			waiting++
 			requests.Go(func() { ask(s) })
+		}
+		var next <-chan time.Time // never, if no peer is left to ask
+		if len(peers)+len(lacking) > 0 {
+			next = time.After(delay)
 		}
 		select {
 		case got := <-results:
 			if got.err == nil {
 				return got, nil
 			}
-			waiting--
+			unanswered = slices.DeleteFunc(unanswered, func(s *source) bool { return s == got.source })
 			failures[got.source.Name] = got.err
 			if errors.Is(got.err, errNotFound) {
 				lacking = append(lacking, got.source)
@@ -205,6 +206,7 @@ func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Du
 			if len(peers) == 0 {
 				peers = lacking
 				lacking = nil
+				delay = max(delay, time.Since(began)/8) // often during an election, and rarely after it
 			}
 		}
 	}
