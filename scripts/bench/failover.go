@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,6 +48,7 @@ func runFailover(ctx context.Context, bed *testbed, args []string) error {
 	sizes := fs.String("nodes", "3,5", "sizes of the clusters, separated by commas")
 	count := fs.Int("faults", 7, "number of faults of each kind in each cluster")
 	fs.Var(&bed.timing, "timing", "heartbeat and election timeout of both systems, such as 10ms/100ms")
+	etcdDeadline := fs.Duration("etcd-deadline", 0, "when etcd's clients repeat a write (default: the election timeout)")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -72,14 +74,14 @@ func runFailover(ctx context.Context, bed *testbed, args []string) error {
 	if bed.timing == (baseline.Timing{}) { // baton's defaults
 		bed.etcdTiming = baseline.Timing{Heartbeat: 50 * time.Millisecond, Election: 300 * time.Millisecond}
 	}
-	fmt.Printf("heartbeat/election timeout: %v; etcd's clients repeat a write after %v\n", &bed.etcdTiming,
-		bed.etcdTiming.Election)
+	deadline := cmp.Or(*etcdDeadline, bed.etcdTiming.Election)
+	fmt.Printf("heartbeat/election timeout: %v; etcd's clients repeat a write after %v\n", &bed.etcdTiming, deadline)
 	for size := range strings.SplitSeq(*sizes, ",") {
 		if size != "3" && size != "5" {
 			return fmt.Errorf("--nodes has %q; want 3 or 5", size)
 		}
 		bed.size, _ = strconv.Atoi(size)
-		if err := compareFailovers(ctx, bed, kinds, *count); err != nil {
+		if err := compareFailovers(ctx, bed, kinds, *count, deadline); err != nil {
 			return err
 		}
 		bed.stopSystems()
@@ -88,7 +90,7 @@ func runFailover(ctx context.Context, bed *testbed, args []string) error {
 }
 
 // compareFailovers starts a cluster of each system, and causes the same faults in them under the same load.
-func compareFailovers(ctx context.Context, bed *testbed, kinds []string, count int) error {
+func compareFailovers(ctx context.Context, bed *testbed, kinds []string, count int, etcdDeadline time.Duration) error {
 	if err := bed.startAll(ctx, peerEtcd); err != nil {
 		return err
 	}
@@ -97,13 +99,13 @@ func compareFailovers(ctx context.Context, bed *testbed, kinds []string, count i
 	fmt.Printf("\n%d nodes, %d clients\n", bed.size, failoverClients)
 	for _, s := range bed.systems {
 		s.nonces = make([]uint64, failoverClients)
-		peak, err := measurePeak(ctx, s, bed.etcdTiming.Election)
+		peak, err := measurePeak(ctx, s, etcdDeadline)
 		if err != nil {
 			return fmt.Errorf("%s, the peak: %w", s.name, err)
 		}
 		fmt.Printf("  without pauses, %s takes %.0f writes a second\n", s.name, peak)
 		lowestPeak = min(lowestPeak, peak)
-		c, err := newClients(s, bed.etcdTiming.Election)
+		c, err := newClients(s, etcdDeadline)
 		if err != nil {
 			return err
 		}
