@@ -93,6 +93,18 @@ Next: Start the silent node, or fix the network. If its machine is lost: ` + "`b
 	}
 }
 
+func TestStatusPassesASilentNode(t *testing.T) {
+	silent := clitest.Serve(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v1/cluster" {
+			clitest.Reply(t, w, http.StatusOK, testStatus)
+			return
+		}
+		clitest.Reply(t, w, http.StatusOK, api.Cluster{Leader: "a", Verdict: api.Verdict{Level: api.LevelOK, Text: "OK"}})
+	})
+	clitest.MustHave(t, good(t, "status", "--api", silent+","+url, "--timeout", "24h"), "OK")
+}
+
 func TestStatusWaitsForLearner(t *testing.T) {
 	var asked atomic.Int32
 	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {

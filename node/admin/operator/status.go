@@ -5,15 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/hedge"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -65,25 +68,65 @@ func (r *Report) judgeLearners() (found bool) {
 	return found
 }
 
+// nodeAnswer is the report of one node, or the error in its place.
+type nodeAnswer struct {
+	report Report
+	err    error
+}
+
+// askInTurn asks each node of c once, and yields the answers as they arrive. A silent node delays the next one only for
+// a moment, and has until timeout for its own answer.
+func askInTurn(ctx context.Context, c *client.Client, timeout time.Duration) iter.Seq[nodeAnswer] {
+	return func(yield func(nodeAnswer) bool) {
+		var requests sync.WaitGroup
+		defer requests.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		unasked := c.URLs()
+		answers := make(chan nodeAnswer, len(unasked))
+		for missing := len(unasked); missing > 0; {
+			var next <-chan time.Time // never, if all nodes were asked
+			if len(unasked) > 0 {
+				url := unasked[0]
+				unasked = unasked[1:]
+				requests.Go(func() { answers <- askNode(ctx, c, url, timeout) })
+				next = time.After(hedge.Initial)
+			}
+			select {
+			case <-next:
+			case answer := <-answers:
+				missing--
+				if !yield(answer) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func askNode(ctx context.Context, c *client.Client, url string, timeout time.Duration) nodeAnswer {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	status, err := c.StatusOf(ctx, url)
+	if err != nil {
+		return nodeAnswer{err: err}
+	}
+	view, err := c.ClusterOf(ctx, url)
+	return nodeAnswer{Report{Status: &status, Verdict: view.Verdict, Nodes: view.Members, Cluster: view}, err}
+}
+
 // readStatus returns the view of the first node that has a leader, or else of the first that answers. It asks each node
 // once, because `status` should not wait for a cluster that is down.
 func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Report {
 	var leaderless, refusing []Report
 	var errs []error
-	for _, url := range c.URLs() {
-		limit, cancel := context.WithTimeout(ctx, timeout)
-		status, err := c.StatusOf(limit, url)
-		var view api.Cluster
-		if err == nil {
-			view, err = c.ClusterOf(limit, url)
-		}
-		cancel()
-		r := Report{Status: &status, Verdict: view.Verdict, Nodes: view.Members, Cluster: view}
+	for answer := range askInTurn(ctx, c, timeout) {
+		err := answer.err
 		switch refusal, refused := errors.AsType[*api.Error](err); {
-		case err == nil && view.Leader != "":
-			return r
+		case err == nil && answer.report.Cluster.Leader != "":
+			return answer.report
 		case err == nil:
-			leaderless = append(leaderless, r)
+			leaderless = append(leaderless, answer.report)
 		case refused && refusal.Status == http.StatusServiceUnavailable:
 			refusing = append(refusing, criticalStatus("STANDBY: "+refusal.Message,
 				"`baton recover show` has the details."))

@@ -97,8 +97,8 @@ func (l *Load) FirstAck(after time.Time) (first time.Time) {
 	return first
 }
 
-// LongestWait returns the latency of the slowest payment that was answered after the given time. complete is false
-// while some account has no answered payment that it sent after that time: that account may still be waiting.
+// LongestWait returns the latency of the slowest payment that was acknowledged after the given time. complete is false
+// while some account has no acknowledged payment that it sent after that time: that account may still be waiting.
 func (l *Load) LongestWait(after time.Time) (longest time.Duration, complete bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -106,7 +106,7 @@ func (l *Load) LongestWait(after time.Time) (longest time.Duration, complete boo
 	served := map[int]bool{}
 	for i := len(l.ops) - 1; i >= 0 && l.ops[i].Return > since; i-- {
 		op := &l.ops[i]
-		if op.Kind != Transfer || op.Outcome == Unknown {
+		if op.Kind != Transfer || op.Outcome != Done {
 			continue
 		}
 		longest = max(longest, op.Return-op.Call)
