@@ -28,8 +28,8 @@ const maxEventLine = 16 << 20
 // client continues with the next node after the last block. Other events are those of the current node, and are lost
 // during an interruption.
 //
-// The sequence yields an error, and then ends, only if all nodes refuse the stream, or if some refuse it and the others
-// are down for 30 s.
+// The sequence yields an error, and then ends, only if each node refuses the stream or is down. If those that refuse
+// have pruned the blocks, it first waits 30 s for the others.
 func (c *Client) Events(ctx context.Context, from block.Height) iter.Seq2[Event, error] {
 	return c.events(ctx, from, "")
 }
@@ -79,16 +79,15 @@ func (c *Client) events(ctx context.Context, from block.Height, query string) it
 	}
 }
 
-// refusalPatience is how long a sequence waits for the nodes that are down, when the others refuse it. One of them may
-// be the only node that still has the blocks.
-const refusalPatience = 30 * time.Second
+// prunedPatience is how long a sequence waits for the nodes that are down, when the others have pruned its blocks. One of
+// them may be the only node that still has those.
+const prunedPatience = 30 * time.Second
 
 // follow reads the stream of one node after the other, until ctx or the loop ends, or the nodes refuse it.
 func (r *eventReader) follow(ctx context.Context) error {
 	urls := r.c.urls
-	failures := 0 // attempts since a node last began a stream
-	failingSince := time.Now()
-	refused := map[int]bool{} // the nodes that have refused one of those attempts
+	failures := 0                    // attempts since a node last began a stream
+	refusedAt := map[int]time.Time{} // by node, the first of those attempts that it has refused
 	for node := int(r.c.next.Load()); ctx.Err() == nil; node = (node + 1) % len(urls) {
 		const mostDoublings = 5
 		triedAt := time.Now()
@@ -99,15 +98,18 @@ func (r *eventReader) follow(ctx context.Context) error {
 		}
 		if r.began {
 			failures = 0
-			failingSince = time.Now()
-			clear(refused)
+			clear(refusedAt)
 			// A node may end each stream at once, for example because it cannot read the next block.
 			wait.Sleep(ctx, max(r.c.backoff(0, err), api.StreamHeartbeat-time.Since(triedAt)))
 			continue
 		}
 		if classify(err) == final {
-			refused[node] = true
-			if len(refused) == len(urls) || time.Since(failingSince) > refusalPatience {
+			first, again := refusedAt[node] // again: all other nodes were tried in between
+			if !again {
+				refusedAt[node] = triedAt
+			}
+			mayComeBack := IsCode(err, api.CodeNotFound) && time.Since(first) < prunedPatience
+			if len(refusedAt) == len(urls) || again && !mayComeBack {
 				return fmt.Errorf("events of %s: %w", urls[node], err)
 			}
 		}

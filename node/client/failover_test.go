@@ -287,6 +287,39 @@ func TestStreamWaitsForTheNodeWithTheBlocks(t *testing.T) {
 	}
 }
 
+// After a long outage the first node that answers has pruned the blocks. The others are still asked.
+func TestStreamPassesAPrunedNodeAfterAnOutage(t *testing.T) {
+	for outage := 40 * time.Second; outage < 45*time.Second; outage += time.Second {
+		synctest.Test(t, func(t *testing.T) {
+			c, nodes := warmClient(t)
+			down, good := reply{ms, refuse(503, api.CodeNoLeader)}, reply{ms, streamOf(blocks(1))}
+			nodes.become(down, down, down)
+			time.AfterFunc(outage, func() { nodes.become(reply{ms, refuse(404, api.CodeNotFound)}, good, good) })
+			for _, err := range c.Events(t.Context(), 1) {
+				if err != nil {
+					t.Errorf("after %v: %v", outage, err)
+				}
+				break
+			}
+		})
+	}
+}
+
+func TestStreamReportsAWrongTokenBesideASilentNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, nodes := warmClient(t)
+		refuses := reply{ms, refuse(401, api.CodeBadToken)}
+		nodes.become(refuses, reply{after: silent}, refuses)
+		var last error
+		for _, err := range c.Events(within(t, 5*time.Second), 1) {
+			last = err
+		}
+		if !client.RefusesToken(last) {
+			t.Errorf("error %v", last)
+		}
+	})
+}
+
 // Streams that end at once cause no storm, and leave no connection to the node that has failed.
 func TestStreamsThatEndAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -173,6 +173,7 @@ func TestFailoverOfClients(t *testing.T) {
 						waits.percentile(100))
 					// Rounded down: the one fault in a hundred that may take longer can be among those of a short run.
 					s.atMost("99th percentile", waits.all[max(len(waits.all)*99/100-1, 0)], c.bound)
+					s.atMost("worst", waits.percentile(100), time.Second)
 				})
 			})
 		}

@@ -2,7 +2,7 @@
 // newest hash. So one proof of the state verifies all events that came since the last one, and that none is missing.
 import { accountOf } from './accounts.js';
 import { zeroHash } from './bytes.js';
-import { UnavailableError, check, outcomeOf, verifying } from './errors.js';
+import { check, hasCode, outcomeOf, UnavailableError, verifying } from './errors.js';
 import { type Frame, child, pause, within } from './http.js';
 import { parseKeepingSource, sourceOf } from './json.js';
 import { type Nodes, backoffMs } from './nodes.js';
@@ -41,8 +41,8 @@ const blocksAtOnce = 4;
 const deadStreamMs = 1200;
 /** How long a node may take to send events that a proof has shown. */
 const catchUpMs = 1000;
-/** How long a stream that some nodes refuse waits for the others. One of them may be the only one with the blocks. */
-const refusalPatienceMs = 30_000;
+/** How long a stream waits for the nodes that are down, when the others have pruned its blocks. */
+const prunedPatienceMs = 30_000;
 /** A connection that has lasted this long was of use, also if the chain had no events. */
 const usefulMs = 3000;
 /** Bounds the requests for one proof or one block. The stream tries again after it. */
@@ -80,8 +80,7 @@ export class EventStream {
     check(Number.isSafeInteger(from) && from >= 0, 'from is no height');
     this.#account = account === undefined ? undefined : accountOf(account);
     const urls = this.nodes.order;
-    const refused = new Set<string>();
-    let failingSince = 0;
+    const refusedAt = new Map<string, number>(); // by node, its first refusal since a stream has worked
     for (let i = 0; !parent?.aborted; i++) {
       const node = urls[i % urls.length];
       const { signal, end } = child(parent);
@@ -103,14 +102,13 @@ export class EventStream {
       const isRefusal = outcomeOf(failure) === 'final';
       const streamHasBroken = this.#silent === 0 && !isRefusal;
       if (streamHasBroken && now - triedAt > usefulMs) this.#failures = 0;
-      if (streamHasBroken || this.#failures === 0) {
-        refused.clear();
-        failingSince = now;
-      }
+      if (streamHasBroken || this.#failures === 0) refusedAt.clear();
       if (isRefusal) {
-        refused.add(node);
-        const needed = now - failingSince > refusalPatienceMs ? this.nodes.witnesses : urls.length;
-        if (refused.size >= needed) throw failure;
+        const again = refusedAt.has(node); // then all other nodes were tried in between
+        if (!again) refusedAt.set(node, now);
+        const mayComeBack = hasCode(failure, 'not_found') && now - refusedAt.get(node)! < prunedPatienceMs;
+        const needed = again && !mayComeBack ? this.nodes.witnesses : urls.length;
+        if (refusedAt.size >= needed) throw failure;
       }
       if (++this.#failures % urls.length === 0) await pause(parent, backoffMs(this.#failures / urls.length, failure));
     }
