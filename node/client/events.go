@@ -73,18 +73,16 @@ func (c *Client) events(ctx context.Context, from block.Height, query string) it
 		if from > 0 {
 			r.setPosition(from - 1)
 		}
-		if err := r.follow(ctx); err != nil {
-			yield(Event{}, err)
-		}
+		r.follow(ctx)
 	}
 }
 
-// prunedPatience is how long a sequence waits for the nodes that are down, when the others have pruned its blocks. One of
-// them may be the only node that still has those.
+// prunedPatience is how long a sequence waits for the nodes that are down, when the others have pruned its blocks. One
+// of them may be the only node that still has those.
 const prunedPatience = 30 * time.Second
 
 // follow reads the stream of one node after the other, until ctx or the loop ends, or the nodes refuse it.
-func (r *eventReader) follow(ctx context.Context) error {
+func (r *eventReader) follow(ctx context.Context) {
 	urls := r.c.urls
 	failures := 0                    // attempts since a node last began a stream
 	refusedAt := map[int]time.Time{} // by node, the first of those attempts that it has refused
@@ -94,7 +92,7 @@ func (r *eventReader) follow(ctx context.Context) error {
 		r.began = false
 		err := r.read(ctx, urls[node], r.c.opts.StreamSilence<<min(failures/len(urls), mostDoublings))
 		if r.stopped || ctx.Err() != nil {
-			break
+			return
 		}
 		if r.began {
 			failures = 0
@@ -110,14 +108,14 @@ func (r *eventReader) follow(ctx context.Context) error {
 			}
 			mayComeBack := IsCode(err, api.CodeNotFound) && time.Since(first) < prunedPatience
 			if len(refusedAt) == len(urls) || again && !mayComeBack {
-				return fmt.Errorf("events of %s: %w", urls[node], err)
+				r.yield(Event{}, fmt.Errorf("events of %s: %w", urls[node], err))
+				return
 			}
 		}
 		if failures++; failures%len(urls) == 0 {
 			wait.Sleep(ctx, r.c.backoff(failures/len(urls)-1, err))
 		}
 	}
-	return nil
 }
 
 // errStreamEnded is returned when a node ends a stream in good order.

@@ -278,8 +278,8 @@ func TestReplicaReturnsToItsProcessor(t *testing.T) {
 		defer cancel()
 		var failed atomic.Int64
 		reading.Go(func() {
-			for e := range u.Events(ctx, 0) {
-				if e.TxFailed != nil {
+			for e, err := range u.Events(ctx, 0) {
+				if err == nil && e.TxFailed != nil {
 					failed.Add(1)
 				}
 			}

@@ -100,7 +100,8 @@ func TestStatusPassesASilentNode(t *testing.T) {
 			clitest.Reply(t, w, http.StatusOK, testStatus)
 			return
 		}
-		clitest.Reply(t, w, http.StatusOK, api.Cluster{Leader: "a", Verdict: api.Verdict{Level: api.LevelOK, Text: "OK"}})
+		view := api.Cluster{Leader: "a", Verdict: api.Verdict{Level: api.LevelOK, Text: "OK"}}
+		clitest.Reply(t, w, http.StatusOK, view)
 	})
 	clitest.MustHave(t, good(t, "status", "--api", silent+","+url, "--timeout", "24h"), "OK")
 }

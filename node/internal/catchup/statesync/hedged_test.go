@@ -45,8 +45,8 @@ func TestNobodyHasTheNextBlock(t *testing.T) {
 			var requests atomic.Int64
 			var peers []Peer
 			for i, roundTrip := range c.roundTrips {
-				transport := emptyPeer{roundTrip, &requests}
-				peers = append(peers, Peer{Name: fmt.Sprint(i), URL: "http://x", Client: &http.Client{Transport: transport}})
+				h := &http.Client{Transport: emptyPeer{roundTrip, &requests}}
+				peers = append(peers, Peer{Name: fmt.Sprint(i), URL: "http://x", Client: h})
 			}
 			client := NewClient(ClientConfig{
 				ChainID: testChain, Cluster: inTestCluster{}, Signers: fixedSigners(signers), Peers: FixedPeers(peers),
