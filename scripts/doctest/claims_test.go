@@ -71,11 +71,12 @@ func TestReadmeFigures(t *testing.T) {
 		thousands(runs), thousands(seconds/60), thousands(violations))
 
 	measured := func(pattern string) []string { return findAll(t, "node/docs/PERFORMANCE.md", pattern)[0][1:] }
-	failover := `(?m)^(\|.*?)` + strings.Repeat(` \| (\S+) ms \(\S+\)`, 3)
-	for _, row := range findAll(t, "node/docs/PERFORMANCE.md", failover) {
-		if want := row[1] + " | " + strings.Join(row[2:], " ms | "); !strings.Contains(read(t, readme), want+" ms") {
-			t.Errorf("%s lacks the row %s ms", readme, want)
+	for _, document := range []string{readme, "node/docs/OPERATING.md"} {
+		for _, row := range findAll(t, document, `(?m)^(\| (?:the leader|a follower) .*? ms) \|$`) {
+			// PERFORMANCE.md has the worst wait in brackets after each median.
+			measured("(" + strings.ReplaceAll(regexp.QuoteMeta(row[1]), " ms", ` ms \(\S+\)`) + ")")
 		}
+		mustHaveFigures(t, document, "the load during the faults", measured(`and\s(\d+)\sfor\sfive`)...)
 	}
 	mustHaveFigures(t, readme, "the election timeout", measured(`timeout\sof\s(\d+)\sms`)...)
 	mustHaveFigures(t, readme, "the throughput beside CometBFT",
