@@ -106,6 +106,29 @@ func TestStatusPassesASilentNode(t *testing.T) {
 	clitest.MustHave(t, good(t, "status", "--api", silent+","+url, "--timeout", "24h"), "OK")
 }
 
+// The first node is the dead leader, and the second one is asked during the election.
+func TestStatusIsFreshAfterASilentNode(t *testing.T) {
+	var elected atomic.Bool
+	asked := make(chan struct{})
+	dead := clitest.Serve(t, func(w http.ResponseWriter, _ *http.Request) {
+		<-asked
+		w.WriteHeader(http.StatusBadGateway)
+	})
+	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path != "/v1/cluster":
+			clitest.Reply(t, w, http.StatusOK, testStatus)
+		case elected.Swap(true):
+			view := api.Cluster{Leader: "a", Verdict: api.Verdict{Level: api.LevelOK, Text: "OK"}}
+			clitest.Reply(t, w, http.StatusOK, view)
+		default:
+			clitest.Reply(t, w, http.StatusOK, api.Cluster{Verdict: api.Verdict{Level: api.LevelCritical}})
+			close(asked)
+		}
+	})
+	clitest.MustHave(t, good(t, "status", "--api", dead+","+url, "--timeout", "24h"), "OK")
+}
+
 func TestStatusWaitsForLearner(t *testing.T) {
 	var asked atomic.Int32
 	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {

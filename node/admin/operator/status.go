@@ -8,7 +8,6 @@ import (
 	"iter"
 	"net/http"
 	"os"
-	"slices"
 	"sync"
 	"time"
 
@@ -70,6 +69,7 @@ func (r *Report) judgeLearners() (found bool) {
 
 // nodeAnswer is the report of one node, or the error in its place.
 type nodeAnswer struct {
+	url    string
 	report Report
 	err    error
 }
@@ -109,16 +109,17 @@ func askNode(ctx context.Context, c *client.Client, url string, timeout time.Dur
 	defer cancel()
 	status, err := c.StatusOf(ctx, url)
 	if err != nil {
-		return nodeAnswer{err: err}
+		return nodeAnswer{url: url, err: err}
 	}
 	view, err := c.ClusterOf(ctx, url)
-	return nodeAnswer{Report{Status: &status, Verdict: view.Verdict, Nodes: view.Members, Cluster: view}, err}
+	return nodeAnswer{url, Report{Status: &status, Verdict: view.Verdict, Nodes: view.Members, Cluster: view}, err}
 }
 
-// readStatus returns the view of the first node that has a leader, or else of the first that answers. It asks each node
-// once, because `status` should not wait for a cluster that is down.
+// readStatus returns the view of the first node that has a leader, or else of the first that answers. It does not wait
+// for a leader, because `status` should also be quick when the cluster is down.
 func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Report {
-	var leaderless, refusing []Report
+	var leaderless []nodeAnswer
+	var refusing []Report
 	var errs []error
 	for answer := range askInTurn(ctx, c, timeout) {
 		err := answer.err
@@ -126,7 +127,7 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Re
 		case err == nil && answer.report.Cluster.Leader != "":
 			return answer.report
 		case err == nil:
-			leaderless = append(leaderless, answer.report)
+			leaderless = append(leaderless, answer)
 		case refused && refusal.Status == http.StatusServiceUnavailable:
 			refusing = append(refusing, criticalStatus("STANDBY: "+refusal.Message,
 				"`baton recover show` has the details."))
@@ -137,9 +138,20 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Re
 			errs = append(errs, err)
 		}
 	}
-	return slices.Concat(leaderless, refusing, []Report{criticalStatus(
-		"NO ANSWER: "+admin.OneLine(cmp.Or(errors.Join(errs...), ctx.Err(), os.ErrInvalid)),
-		"Check that the node is running, or ask another one with --api.")})[0]
+	if len(leaderless) > 0 && len(errs) > 0 {
+		// The wait for a silent node may have outlasted an election, above all if that node was the leader.
+		if fresh := askNode(ctx, c, leaderless[0].url, timeout); fresh.err == nil {
+			return fresh.report
+		}
+	}
+	if len(leaderless) > 0 {
+		return leaderless[0].report
+	}
+	if len(refusing) > 0 {
+		return refusing[0]
+	}
+	return criticalStatus("NO ANSWER: "+admin.OneLine(cmp.Or(errors.Join(errs...), ctx.Err(), os.ErrInvalid)),
+		"Check that the node is running, or ask another one with --api.")
 }
 
 func criticalStatus(text, next string) Report {
