@@ -28,8 +28,8 @@ const maxEventLine = 16 << 20
 // client continues with the next node after the last block. Other events are those of the current node, and are lost
 // during an interruption.
 //
-// The sequence yields an error, and then ends, only if each node refuses the stream or is down. If those that refuse
-// have pruned the blocks, it first waits 30 s for the others.
+// The sequence yields an error, and then ends, only if each node refuses the stream or is down. It waits 3 s for those
+// that are down, and 30 s if the others have pruned the blocks.
 func (c *Client) Events(ctx context.Context, from block.Height) iter.Seq2[Event, error] {
 	return c.events(ctx, from, "")
 }
@@ -77,15 +77,19 @@ func (c *Client) events(ctx context.Context, from block.Height, query string) it
 	}
 }
 
-// prunedPatience is how long a sequence waits for the nodes that are down, when the others have pruned its blocks. One
-// of them may be the only node that still has those.
-const prunedPatience = 30 * time.Second
+// refusalPatience returns how long a sequence waits for the nodes that are down or busy, while another one refuses it.
+func refusalPatience(refusal error) time.Duration {
+	if IsCode(refusal, api.CodeNotFound) {
+		return 30 * time.Second // the only node that has not pruned the blocks may be restarting
+	}
+	return 3 * time.Second
+}
 
 // follow reads the stream of one node after the other, until ctx or the loop ends, or the nodes refuse it.
 func (r *eventReader) follow(ctx context.Context) {
 	urls := r.c.urls
 	failures := 0                    // attempts since a node last began a stream
-	refusedAt := map[int]time.Time{} // by node, the first of those attempts that it has refused
+	refusedAt := map[int]time.Time{} // by node, since when it has refused each attempt
 	for node := int(r.c.next.Load()); ctx.Err() == nil; node = (node + 1) % len(urls) {
 		const mostDoublings = 5
 		triedAt := time.Now()
@@ -101,13 +105,13 @@ func (r *eventReader) follow(ctx context.Context) {
 			wait.Sleep(ctx, max(r.c.backoff(0, err), api.StreamHeartbeat-time.Since(triedAt)))
 			continue
 		}
-		if classify(err) == final {
-			first, again := refusedAt[node] // again: all other nodes were tried in between
-			if !again {
-				refusedAt[node] = triedAt
+		if classify(err) != final {
+			delete(refusedAt, node)
+		} else {
+			if _, again := refusedAt[node]; !again {
+				refusedAt[node] = time.Now()
 			}
-			mayComeBack := IsCode(err, api.CodeNotFound) && time.Since(first) < prunedPatience
-			if len(refusedAt) == len(urls) || again && !mayComeBack {
+			if len(refusedAt) == len(urls) || time.Since(refusedAt[node]) > refusalPatience(err) {
 				r.yield(Event{}, fmt.Errorf("events of %s: %w", urls[node], err))
 				return
 			}

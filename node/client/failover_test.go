@@ -305,6 +305,22 @@ func TestStreamPassesAPrunedNodeAfterAnOutage(t *testing.T) {
 	}
 }
 
+// While a new token is rolled out, one node refuses it, and the others are busy for a moment.
+func TestStreamWaitsForBusyNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, nodes := warmClient(t)
+		refuses, busy := reply{ms, refuse(401, api.CodeBadToken)}, reply{ms, refuse(429, api.CodeOverloaded)}
+		nodes.become(refuses, busy, busy)
+		time.AfterFunc(time.Second, func() { nodes.become(refuses, busy, reply{ms, streamOf(blocks(1))}) })
+		for _, err := range c.Events(t.Context(), 1) {
+			if err != nil {
+				t.Error(err)
+			}
+			break
+		}
+	})
+}
+
 func TestStreamReportsAWrongTokenBesideASilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, nodes := warmClient(t)

@@ -41,8 +41,11 @@ const blocksAtOnce = 4;
 const deadStreamMs = 1200;
 /** How long a node may take to send events that a proof has shown. */
 const catchUpMs = 1000;
-/** How long a stream waits for the nodes that are down, when the others have pruned its blocks. */
-const prunedPatienceMs = 30_000;
+/**
+ * How long a stream waits for the nodes that are down or busy, while others refuse it. The only node that has not
+ * pruned the blocks may be restarting.
+ */
+const refusalPatienceMs = (refusal: unknown) => (hasCode(refusal, 'not_found') ? 30_000 : 3000);
 /** A connection that has lasted this long was of use, also if the chain had no events. */
 const usefulMs = 3000;
 /** Bounds the requests for one proof or one block. The stream tries again after it. */
@@ -80,7 +83,7 @@ export class EventStream {
     check(Number.isSafeInteger(from) && from >= 0, 'from is no height');
     this.#account = account === undefined ? undefined : accountOf(account);
     const urls = this.nodes.order;
-    const refusedAt = new Map<string, number>(); // by node, its first refusal since a stream has worked
+    const refusedAt = new Map<string, number>(); // by node, since when it has refused each attempt
     for (let i = 0; !parent?.aborted; i++) {
       const node = urls[i % urls.length];
       const { signal, end } = child(parent);
@@ -104,11 +107,11 @@ export class EventStream {
       if (streamHasBroken && now - triedAt > usefulMs) this.#failures = 0;
       if (streamHasBroken || this.#failures === 0) refusedAt.clear();
       if (isRefusal) {
-        const again = refusedAt.has(node); // then all other nodes were tried in between
-        if (!again) refusedAt.set(node, now);
-        const mayComeBack = hasCode(failure, 'not_found') && now - refusedAt.get(node)! < prunedPatienceMs;
-        const needed = again && !mayComeBack ? this.nodes.witnesses : urls.length;
+        if (!refusedAt.has(node)) refusedAt.set(node, now);
+        const needed = now - refusedAt.get(node)! > refusalPatienceMs(failure) ? this.nodes.witnesses : urls.length;
         if (refusedAt.size >= needed) throw failure;
+      } else {
+        refusedAt.delete(node);
       }
       if (++this.#failures % urls.length === 0) await pause(parent, backoffMs(this.#failures / urls.length, failure));
     }
