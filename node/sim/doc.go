@@ -52,8 +52,8 @@
 //     each time. With the ordinary runtime the seed determines the faults, but not the order of goroutines, and a
 //     failure may need several attempts to repeat.
 //   - Computing takes no virtual time, so nothing here tests speed.
-//   - The database's log and the fsyncs of directories are never slow: with the ordinary runtime, virtual time stops
-//     while a goroutine waits for a mutex.
+//   - The database's log and the fsyncs of directories are never slow and never fail: with the ordinary runtime,
+//     virtual time stops while a goroutine waits for a mutex.
 //   - No run lasts as long as a retention. For a late client the nodes hide old receipts instead of pruning them.
 //   - A frozen process stops when it reads its clocks or receives something, not in between.
 //   - Kernels, real disks, signals and the admin socket are tested by scripts/chaos.

@@ -190,8 +190,9 @@ func (d *Disk) copyInode(i *inode, percent int, done map[*inode]*inode) *inode {
 // sync makes durable what was written before the call, after the time that the disk needs.
 //
 // With canWait it may be slow. Virtual time does not pass while a goroutine waits for a mutex, and Pebble holds one
-// during some fsyncs.
-func (d *Disk) sync(i *inode, canWait bool) error {
+// during some fsyncs. A failed fsync of the store never returns, so canFail is false where Pebble would keep the mutex
+// of its commits: for its log, and for the directory in which it begins a new log.
+func (d *Disk) sync(i *inode, canWait, canFail bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	spans, entries := slices.Clone(i.dirty), maps.Clone(i.children)
@@ -207,7 +208,7 @@ func (d *Disk) sync(i *inode, canWait bool) error {
 	for canWait && (d.fault.Hang || time.Now().Before(ready)) {
 		d.changed.Wait()
 	}
-	if d.fault.Fail {
+	if d.fault.Fail && canFail {
 		d.everFailed = true
 		return errIO
 	}
@@ -485,10 +486,15 @@ func (f *openFile) WriteAt(p []byte, off int64) (int, error) {
 func (f *openFile) Preallocate(int64, int64) error { return nil }
 func (f *openFile) Prefetch(int64, int64) error    { return nil }
 func (f *openFile) Fd() uintptr                    { return vfs.InvalidFd }
-func (f *openFile) Sync() error                    { return f.d.sync(f.i, false) }
 
-// SyncData is slow for the journal, which the acknowledgements wait for, and not for the database's log.
-func (f *openFile) SyncData() error { return f.d.sync(f.i, path.Ext(f.name) != ".log") }
+// Sync is never slow, and fails only for a file.
+func (f *openFile) Sync() error { return f.d.sync(f.i, false, f.i.children == nil) }
+
+// SyncData is slow or fails for the journal, which the acknowledgements wait for, and not for the database's log.
+func (f *openFile) SyncData() error {
+	isLog := path.Ext(f.name) == ".log"
+	return f.d.sync(f.i, !isLog, !isLog)
+}
 
 func (f *openFile) SyncTo(int64) (bool, error) { return false, nil }
 
