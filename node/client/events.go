@@ -160,7 +160,7 @@ func (r *eventReader) read(ctx context.Context, base string, patience time.Durat
 	timer := time.AfterFunc(patience, cancel)
 	defer timer.Stop()
 
-	// The next stream gets a new connection. Behind a balancer, this one would lead to the node that has just failed.
+	// The connection is not used again. Behind a balancer it would lead back to the node whose stream has failed.
 	header := http.Header{"Accept": {"text/event-stream"}, "Connection": {"close"}}
 	if r.positionKnown {
 		header.Set("Last-Event-ID", formatHeight(r.last))

@@ -148,7 +148,8 @@ func (l *listCall) attempt(ctx context.Context, base string) (struct{}, error) {
 		if !s.final {
 			return struct{}{}, s.outcome.Err
 		}
-		if refusal == nil || IsCode(s.outcome.Err, api.CodeBadNonce) { // which explains a late answer, see conclude
+		// One missing nonce delays the whole list. So bad_nonce is preferred: conclude then ignores the latency.
+		if refusal == nil || IsCode(s.outcome.Err, api.CodeBadNonce) {
 			refusal = s.outcome.Err
 		}
 	}

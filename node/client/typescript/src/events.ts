@@ -103,11 +103,13 @@ export class EventStream {
       }
       const now = performance.now();
       const isRefusal = outcomeOf(failure) === 'final';
+      // #silent is 0 if this connection has begun a stream. The earlier refusals then no longer count.
       const streamHasBroken = this.#silent === 0 && !isRefusal;
       if (streamHasBroken && now - triedAt > usefulMs) this.#failures = 0;
       if (streamHasBroken || this.#failures === 0) refusedAt.clear();
       if (isRefusal) {
         if (!refusedAt.has(node)) refusedAt.set(node, now);
+        // At first all nodes must refuse. Later as many as must agree on any answer, so one liar cannot end the stream.
         const needed = now - refusedAt.get(node)! > refusalPatienceMs(failure) ? this.nodes.witnesses : urls.length;
         if (refusedAt.size >= needed) throw failure;
       } else {

@@ -206,7 +206,9 @@ func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Du
 			if len(peers) == 0 {
 				peers = lacking
 				lacking = nil
-				delay = max(delay, time.Since(began)/8) // often during an election, and rarely after it
+				// The delay grows with the wait. So the block of a new leader is found soon, and a peer that stays
+				// silent causes few requests to the others.
+				delay = max(delay, time.Since(began)/8)
 			}
 		}
 	}
