@@ -164,7 +164,7 @@ func (p Program) Restore(b *Bundle, hosts []string, out string) (*Restored, erro
 	c.Raftify.ID = ""
 	c.Raftify.AdvertiseAddr = ""
 	c.Raftify.Expect = len(hosts)
-	c.Raftify.MaxNodes = max(c.Raftify.MaxNodes, len(hosts))
+	c.Raftify.MaxNodes = len(hosts) // as `init` does; the recovered cluster waits for no further machine
 	c.Lead = LeadAny
 	c.GenesisFile = genesisName
 	c.Keys = DefaultConfig().Keys

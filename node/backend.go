@@ -37,6 +37,9 @@ func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []
 
 // SubmitParsed implements server.Backend, see [submit.Tracker.Submit].
 func (n *Node) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
+	if err := n.recovering(); err != nil {
+		return slices.Repeat([]api.Outcome{{Err: err}}, len(txs))
+	}
 	start := time.Now()
 	out := n.submit.Submit(ctx, txs, wait)
 	if wait == api.WaitAccepted {

@@ -60,6 +60,7 @@ func (n *Node) facts() *health.Facts {
 	election := n.raft.Status()
 	own, isMember := election.Cfg.Member(core.NodeID(n.cfg.ID))
 	f.Replaced = isMember && own.Inc != election.Inc
+	f.AwaitedVoters = n.rotation.AwaitedVoters()
 	f.InitialMembers = n.cfg.InitialMembers()
 	if other := n.agent.Stranger(); other != nil {
 		f.Stranger = health.Name(other.ID, other.PeerAddr)
@@ -95,6 +96,9 @@ func (n *Node) Ready() error {
 			return fmt.Errorf("%s. %s", p.Text, p.Next)
 		}
 		return errors.New("no contact with a leader")
+	}
+	if err := n.recovering(); err != nil {
+		return errors.New(err.Message)
 	}
 	_, leaderLacksCode := health.Find(n.peerStatus.Report(v.Leader).Problems, api.ReasonCodeMissing)
 	unlinked, isUnlinked := health.Find(problems, api.ReasonPeerLink)

@@ -180,7 +180,7 @@ func (n *Node) makeClusterParts() {
 	}, n.client)
 	n.rotation = cluster.NewKeyRotation(cluster.KeyRotationConfig{
 		ID: cfg.ID, Ring: n.keys, Election: n.raft, Cluster: n, View: view, Chain: n.finals, Engine: n.engine,
-		Client: n.client,
+		Client: n.client, MaxNodes: cfg.Raftify.MaxNodes,
 	})
 	n.speed.Connect(cluster.SpeedConfig{
 		ID: cfg.ID, LeadLast: cfg.LeadLast, Election: n.raft, Link: n.link, Client: n.client, Peers: n.peerStatus,

@@ -2,8 +2,10 @@ package node
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -38,6 +40,18 @@ func (c *Config) recovery(ex *chain.Executor, keys *keyring.Ring) recovery.Confi
 		}
 	}
 	return r
+}
+
+// recovering returns an error while a recovered cluster waits for more voters. It serves no transactions until then:
+// their receipts would rest on too few disks (PROTOCOL K5).
+func (n *Node) recovering() *api.Error {
+	wanted := n.rotation.AwaitedVoters()
+	if wanted == 0 {
+		return nil
+	}
+	err := api.NoLeader(0) // with this code a client knows that nothing was proposed, and tries again
+	err.Message = fmt.Sprintf("the cluster recovers, and waits until %d voters have the chain", wanted)
+	return err
 }
 
 // watchClusters stops the node when it meets another cluster of its chain (PROTOCOL F4).

@@ -223,7 +223,7 @@ func recoverUnsigned(t *testing.T, signed block.Height, source string) {
 		t.Fatal(err)
 	}
 	defer func() { _ = other.Close() }()
-	o := recovery.Options{Nodes: []string{"node1"}}
+	o := recovery.Options{Lost: []string{"node2", "node3"}}
 	switch source {
 	case "directory":
 		o.Sources = []recovery.Source{{Name: source, Directory: other}}
@@ -239,13 +239,6 @@ func recoverUnsigned(t *testing.T, signed block.Height, source string) {
 	cfg, err := c.cfgs[0].Recovery()
 	if err == nil {
 		_, err = recovery.Start(t.Context(), cfg, o)
-	}
-	var standby *recovery.Standby
-	if err == nil {
-		standby, err = recovery.NewStandby(t.Context(), cfg)
-	}
-	if err == nil {
-		err = standby.Run(within(t))
 	}
 	if err != nil {
 		t.Fatalf("signed up to %d, source %s: %v", signed, source, err)

@@ -18,6 +18,7 @@ const (
 	ReasonNoCluster      Reason = "no_cluster"
 	ReasonNoMajority     Reason = "no_majority"
 	ReasonNoLeader       Reason = "no_leader"
+	ReasonRecovering     Reason = "recovering"
 	ReasonCutOff         Reason = "cut_off"
 	ReasonLargePackets   Reason = "large_packets"
 	ReasonNoCommit       Reason = "no_commit"

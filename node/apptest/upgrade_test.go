@@ -266,16 +266,8 @@ func fill(t *testing.T, cfg *node.Config, zero block.Hash, saved *bytes.Buffer) 
 	t.Helper()
 	r, err := cfg.Recovery()
 	if err == nil {
-		_, err = recovery.Start(t.Context(), r, recovery.Options{
-			Nodes: []string{cfg.ID}, Sources: []recovery.Source{{Archive: saved}}, Genesis: zero,
-		})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := recovery.NewStandby(t.Context(), r)
-	if err == nil {
-		err = s.Run(t.Context())
+		o := recovery.Options{Sources: []recovery.Source{{Archive: saved}}, Genesis: zero}
+		_, err = recovery.Start(t.Context(), r, o)
 	}
 	if err != nil {
 		t.Fatal(err)

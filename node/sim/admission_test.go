@@ -16,11 +16,11 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/api"
 	membership "github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/node/sim/simulated"
 )
 
 // In the stories of this file a thief has the first files of c. Most of them are in keyStories.
@@ -117,51 +117,32 @@ func oldKeyAfterRecovery(p *payer, a, b, c *machine) {
 	}
 }
 
-// The revocation also outlasts a recovery that has left c out, and the loss of the survivor's data directory.
-func initialMemberWithOldKey(p *payer, a, b, c *machine) {
+// The revocation outlasts the loss of the survivor's data directory.
+func answerWithRevokedKey(p *payer, a, b, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	present := *c.config
-	lose(b, c)
-	p.recoverAlone(a)
-	p.await("the new cluster has its key", func() bool { return rotated(a) })
-	var file bytes.Buffer
-	if err := a.node().Export(p.t.Context(), &file, 0, 0, false); err != nil {
-		p.t.Fatal(err)
-	}
+	file := p.export(a, false)
 	p.halt(a)
 	a.empty()
+	lose(b)
 	p.restoreFiles(c, stolen)
-	both := []*machine{a, c}
-	p.order(c, both)
-	p.order(a, both, file.Bytes())
-	if !p.until(10*time.Second, func() bool {
-		return strings.Contains(a.waiting(), "revoked or unknown") && strings.Contains(c.waiting(), "member layout")
-	}) {
-		p.problem("K9: the initial members do not refuse the revoked key: %q, %q", a.waiting(), c.waiting())
+	p.answering(a)
+	if !p.refuses("K9", c, options([]*machine{b}, file), "another node key") {
 		return
 	}
-	p.halt(c)
-	if _, err := c.recoverStart(recovery.Options{Nodes: []string{a.id, c.id}}); !errors.Is(err, recovery.ErrRefused) {
-		p.problem("K9: recover start with the revoked key: %v", err)
+	p.answering(c)
+	if f := p.form(a, options([]*machine{b}, file)); len(f.Invited) > 0 {
+		p.problem("K9: the recovery invites %+v", f.Invited)
+		return
 	}
 	p.restoreFiles(c, present)
-	p.order(c, both)
-	p.await("the cluster is formed with the present key", func() bool { return allReady(both) })
-	p.await("the key of a node that was left out is revoked", func() bool {
-		return p.changeMember(api.MemberRequest{Op: api.MemberRemove, ID: b.id}) == nil
-	})
-	p.halt(a)
-	p.halt(c)
-	p.order(a, []*machine{a, b})
-	p.await("the initial member waits", func() bool { return a.waiting() != "" })
-	if _, err := b.recoverStart(recovery.Options{Nodes: []string{a.id, b.id}}); err == nil ||
-		!strings.Contains(err.Error(), "was removed") {
-		p.problem("K9: recover start on a removed node: %v", err)
-	}
+	p.add(c)
+	c.start()
+	p.await("the node joins with its present key", func() bool { return p.vote([]*machine{a, c}) })
 }
 
 // The thief claims a configuration that is newer than all others, and has his key.
-func initialMemberVouchesForItself(p *payer, a, b, c *machine) {
+func thiefVouchesForHimself(p *payer, a, b, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	lose(b)
 	p.restoreFiles(c, stolen)
@@ -171,57 +152,29 @@ func initialMemberVouchesForItself(p *payer, a, b, c *machine) {
 	if err := errors.Join(err, blockstore.ReplaceFile(c.disk, c.peersFile(), string(text))); err != nil {
 		p.t.Fatal(err)
 	}
-	both := []*machine{a, c}
-	p.order(c, both)
-	p.order(a, both)
-	if p.mustRefuseInitialMember(a, "revoked or unknown"); a.waiting() == "" {
-		return
+	p.answering(c)
+	if f := p.form(a, options([]*machine{b})); len(f.Invited) > 0 {
+		p.problem("K9: the recovery invites %+v", f.Invited)
 	}
+}
+
+// Only b knows of the revocation: a was off, and has the same chain.
+func firstMemberMissedRevocation(p *payer, a, b, c *machine) {
 	p.halt(a)
-	p.halt(c)
-	key := "=" + block.KeyOf(stolen.Peer.Key).String()
-	if _, err := a.recoverStart(recovery.Options{Nodes: []string{a.id + key, c.id + key}}); err == nil ||
-		!strings.Contains(err.Error(), "twice") {
-		p.problem("one key for two initial members: %v", err)
-	}
-	r, err := a.recoverStart(recovery.Options{Nodes: []string{a.id, c.id + key}})
-	if err != nil || !strings.Contains(r.String(), "undoes its revocation") {
-		p.problem("the operator names the revoked key: %v, %v", r, err)
-	}
-}
-
-func (p *payer) mustRefuseInitialMember(m *machine, why string) {
-	if p.until(10*time.Second, func() bool { return allReady([]*machine{m}) }) || !strings.Contains(m.waiting(), why) {
-		p.problem("K9: %s does not refuse the thief: %q", m.id, m.waiting())
-	}
-}
-
-// No initial member has a configuration, so only the operator knows the key of c.
-func thiefTakesNewID(p *payer, a, b, c *machine) {
+	before := []*simulated.Backup{a.disk.Backup(dataDir), a.disk.Backup(stateDir)}
+	p.answering(a)
+	p.await("all vote", p.allVote)
 	stolen := p.replaceNodeKey(c)
-	present := *c.config
-	p.await("all have the blocks", p.settled())
-	file := p.export(a, false)
-	lose(b)
-	p.restoreFiles(a, *a.config)
+	p.await("all vote", p.allVote)
+	lose(a)
+	for _, backup := range before {
+		a.disk.Restore(backup)
+	}
 	p.restoreFiles(c, stolen)
-	both := []*machine{a, c}
-	for _, key := range []string{"", "=" + block.KeyOf(present.Peer.Key).String()} {
-		r, err := a.recoverStart(recovery.Options{
-			Nodes: []string{a.id, c.id + key}, Sources: []recovery.Source{{Archive: bytes.NewReader(file)}},
-		})
-		if err != nil || strings.Contains(r.String(), "does not know the node key of "+c.id) != (key == "") {
-			p.t.Fatal(r, err)
-		}
+	p.answering(c)
+	if f := p.form(a, options(nil)); len(f.Invited) != 1 || f.Invited[0].ID != b.id {
+		p.problem("K9: the recovery invites %+v", f.Invited)
 	}
-	a.start()
-	p.order(c, both)
-	if p.mustRefuseInitialMember(a, "--nodes names"); a.waiting() == "" {
-		return
-	}
-	p.restoreFiles(c, present)
-	p.order(c, both)
-	p.await("the cluster is formed with the named key", func() bool { return allReady(both) })
 }
 
 func oldKeyAfterRemove(p *payer, _, _, c *machine) {
@@ -314,20 +267,4 @@ func thiefMeetsStaleNode(p *payer, a, b, c *machine) {
 			return
 		}
 	}
-}
-
-func TestRecoverStartNamesLostRevocations(t *testing.T) {
-	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
-		p.replaceNodeKey(c)
-		version := a.node().Status().ConfigVersion
-		p.restoreFiles(b, *b.config)
-		lose(c)
-		p.halt(a)
-		for m, want := range map[*machine]string{a: "revocations of node keys after version", b: "all revocations"} {
-			r, err := m.recoverStart(recovery.Options{Nodes: []string{a.id, b.id}})
-			if err != nil || !strings.Contains(r.String(), want) || (r.ConfigVersion == version) != (m == a) {
-				p.problem("want %q, got %v: %v", want, r, err)
-			}
-		}
-	})
 }

@@ -32,7 +32,7 @@
 // key is revoked, and keeps them. He dials all machines with these keys and asks for processor keys, runs nodes, also
 // at the address of the real one, and recovers a cluster of his own. No leader may admit or answer him, he may get no
 // newer processor key, and `recover keep` must end each halt that he causes. A copy is given up only if a recovery has
-// no survivor that knows of its revocation, and an initial member has its key.
+// no survivor that knows of its revocation, and a remaining machine has its key.
 //
 // With -dated the application stores the date, which changes while nodes are down ([DrawDatedPlan]).
 //

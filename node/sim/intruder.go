@@ -261,10 +261,12 @@ func (c *cluster) usurp(f *Fault, m, _ *machine) {
 	}
 	thief := c.thiefMachine(l, netip.MustParseAddr("10.9.1.1"), true)
 	c.isolate(thief, true)
-	if _, err := thief.recoverStart(recovery.Options{Nodes: []string{l.files.ID}, Force: true}); err == nil {
+	o := recovery.Options{Force: true}
+	o.Lost = slices.DeleteFunc(c.idsBut(nil), func(id string) bool { return id == l.files.ID })
+	if _, err := thief.recoverStart(o); err == nil {
 		thief.start()
 	}
-	if c.until(5*time.Second, func() bool { return allReady([]*machine{thief}) }) {
+	if c.until(5*time.Second, func() bool { return thief.node() != nil && thief.node().Leading() }) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		_ = thief.node().MemberChange(ctx, m.addRequest()) // it may have his id
 		cancel()

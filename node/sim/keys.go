@@ -84,11 +84,11 @@ func (m *machine) ring() (*keyring.Ring, error) {
 	return keyring.Open(cfg.KeyRing())
 }
 
-// shareValidKey does what the nodes ask for if some initial members have only revoked keys, or different ones: it
+// shareValidKey does what the nodes ask for if some machines of a recovery have only revoked keys, or different ones: it
 // exports the key of one that knows better, and puts it into the files of all.
-func (c *cluster) shareValidKey(initialMembers []*machine) {
+func (c *cluster) shareValidKey(members []*machine) {
 	var best *keyring.Ring
-	for _, m := range initialMembers {
+	for _, m := range members {
 		ring, err := m.ring()
 		if err != nil {
 			c.problem("the keys of %s: %v", m.id, err)
@@ -98,9 +98,9 @@ func (c *cluster) shareValidKey(initialMembers []*machine) {
 			best = ring
 		}
 	}
-	differs := func(m *machine) bool { return !m.config.ProcessorKey.Equal(initialMembers[0].config.ProcessorKey) }
-	if revoked(best) > 0 || slices.ContainsFunc(initialMembers, differs) {
-		for _, m := range initialMembers {
+	differs := func(m *machine) bool { return !m.config.ProcessorKey.Equal(members[0].config.ProcessorKey) }
+	if revoked(best) > 0 || slices.ContainsFunc(members, differs) {
+		for _, m := range members {
 			m.config.ProcessorKey, m.config.ProcessorKeyFrom = best.Present()
 		}
 	}

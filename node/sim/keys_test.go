@@ -32,9 +32,9 @@ var keyStories = []struct {
 	{"the old cluster goes on", "K5-same-key", "I10:", oldClusterGoesOn},
 	{"a thief forms a cluster", "K6-revoked", "K6:", thiefFormsCluster},
 	{"a thief halts a new node", "K6-relayed", "K6:", thiefHaltsNewNode},
-	{"an initial member with a revoked node key", "K9-any-key", "K9:", initialMemberWithOldKey},
-	{"an initial member vouches for itself", "K9-claim", "K9:", initialMemberVouchesForItself},
-	{"a thief takes the id of a new initial member", "K9-unnamed", "K9:", thiefTakesNewID},
+	{"a node answers with a revoked key", "K9-any-key", "K9:", answerWithRevokedKey},
+	{"a thief vouches for himself", "K9-claim", "K9:", thiefVouchesForHimself},
+	{"the first member has missed a revocation", "K9-own-list", "K9:", firstMemberMissedRevocation},
 	{"a thief meets an empty node", "K8-contacts", "K8:", thiefMeetsEmptyNode},
 	{"a thief meets a node without a configuration", "K8-no-member", "K8:", thiefMeetsRestoredNode},
 	{"a thief meets a node that is behind", "K8-stale", "K8:", thiefMeetsStaleNode},
@@ -200,20 +200,15 @@ func TestRecoveryOfBlocksWithoutTheirKey(t *testing.T) {
 		p.rotate(a, false, false)
 		p.await("all have the block", p.settled())
 		p.loseLeaderAfterReceipt(a, b, c)
-		ring := b.config.KeyRing()
-		if err := b.disk.Remove(ring.Path()); err != nil {
-			p.t.Fatal(err)
-		}
-		o := recovery.Options{Nodes: []string{b.id}}
+		p.removeRing(b)
+		o := options([]*machine{a, c})
 		if _, err := b.recoverStart(o); err == nil || !strings.Contains(err.Error(), "blocks 5 to 5 are not signed") {
 			p.problem("without force: %v", err)
 		}
 		o.Force = true
-		if r, err := b.recoverStart(o); err != nil || r.LostFrom != 5 {
-			p.t.Fatal(r, err)
+		if f := p.form(b, o); f.Tip.Height != 4 {
+			p.t.Fatal(f)
 		}
-		b.start()
-		p.await("the initial member leads", func() bool { return p.leader() == b })
 		p.rotate(b, true, false)
 	})
 }
@@ -305,7 +300,7 @@ func TestRecoveryWithoutTheKey(t *testing.T) {
 			p.pay(a, 2)
 			file := p.export(a, withState)
 			loseWithKeys(p.machines...)
-			p.order(a, []*machine{a}, file)
+			p.form(a, options(p.without(a), file))
 			p.await("the node says what to do", func() bool {
 				return a.node() != nil && strings.Contains(a.node().Status().Health, "rotate-processor --root")
 			})

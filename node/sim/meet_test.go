@@ -32,7 +32,7 @@ var meetings = []struct {
 }
 
 // forge sends a survey to a machine, from a stranger's address, and returns the answer. A survey without a cluster gets
-// a later one.
+// a later one. The answer is empty if the node stops or leaves its standby at once, and closes the connection.
 func (p *payer) forge(
 	to *machine, keys *keyring.Ring, s recovery.NodeStatus,
 ) (answer struct{ Survey recovery.NodeStatus }) {
@@ -47,10 +47,11 @@ func (p *payer) forge(
 		copy(s.Cluster[16:], "recovery\x01")
 	}
 	conn := peer.NewSharedProtocol("baton-recovery/1", source[:], keys).Client(raw)
-	err = json.NewEncoder(conn).Encode(map[string]any{"op": "survey", "survey": s})
-	if err := errors.Join(err, json.NewDecoder(conn).Decode(&answer), raw.Close()); err != nil {
+	defer raw.Close() //nolint:errcheck // the exchange is over
+	if err := json.NewEncoder(conn).Encode(map[string]any{"op": "survey", "survey": s}); err != nil {
 		p.t.Fatal(err)
 	}
+	_ = json.NewDecoder(conn).Decode(&answer)
 	return answer
 }
 
@@ -69,8 +70,7 @@ func (p *payer) splitByRootKey(a, b, c *machine) {
 	p.machines = []*machine{a, b}
 	file := p.export(a, false)
 	p.machines = []*machine{a, b, c}
-	p.order(c, []*machine{c}, file)
-	p.await("the initial member leads", func() bool { return c.node() != nil && c.node().Leading() })
+	p.form(c, options([]*machine{a, b}, file))
 	p.rotate(c, true, false)
 }
 
@@ -119,15 +119,13 @@ func TestClustersWithoutACommonKey(t *testing.T) {
 	})
 }
 
-// The old cluster has revoked the initial member's only key, and returns while the initial member waits for another
-// one.
-func TestInitialMemberWithRevokedKeyWaits(t *testing.T) {
+// The old cluster has revoked the only key of c, and shows it no more than a brief status.
+func TestNodeWithRevokedKeyFormsNoCluster(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
 		p.revokeWithout(c, a, b)
-		p.order(c, []*machine{c, {id: "node4"}})
+		p.halt(c)
 		p.isolate(c, false)
-		p.await("the initial member names the leader",
-			func() bool { return strings.Contains(c.waiting(), "has a leader") })
+		p.refuses("F1", c, options([]*machine{a, b}), "has a leader")
 	})
 }
 
@@ -277,7 +275,8 @@ func TestStandbyRefusesRevokedNodeKey(t *testing.T) {
 		stolen := p.replaceNodeKey(c)
 		present := *c.config
 		lose(b, c)
-		p.order(a, []*machine{a, b})
+		p.forge(a, keyring.Of(a.config.ProcessorKey), recovery.NodeStatus{})
+		p.await("the node halts", func() bool { return a.waiting() != "" })
 		connects := func(files node.Config) bool {
 			link, end := p.connect(files, c, peer.NoopHandler{})
 			defer end()

@@ -12,10 +12,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
-	"github.com/baton-ha/baton/node/sim/judge"
 	"github.com/baton-ha/baton/node/sim/simulated"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -263,10 +261,11 @@ func (c *cluster) recoverFromBackups(f *Fault, m, _ *machine) {
 		d.fates[other] = oneOf(d.rng, survives, replaced, replaced, replaced, joinsLater)
 	}
 	d.fates[m] = oneOf(d.rng, survives, survives, fromArchive)
+	d.limitSurvivors()
 	d.backUp(m)
 	known := len(d.with(survives)) > 0
 	present := map[*machine]node.Config{}
-	var outdated []*machine // initial members with a revoked node key
+	var outdated []*machine // remaining machines with a revoked node key
 	for _, m := range c.machines {
 		m.kill(true)
 		if d.fates[m] != replaced && d.fates[m] != fromArchive {
@@ -279,11 +278,9 @@ func (c *cluster) recoverFromBackups(f *Fault, m, _ *machine) {
 			outdated = append(outdated, m)
 		}
 	}
-	if known && len(outdated) > 0 {
-		d.refuseInitialMembers(outdated)
+	if known { // the recovery must not invite them
 		for _, m := range outdated {
-			m.wipe()
-			*m.config = present[m]
+			d.newFiles[m] = present[m]
 		}
 		outdated = nil
 	}
@@ -299,28 +296,6 @@ func (c *cluster) recoverFromBackups(f *Fault, m, _ *machine) {
 	d.recover()
 	for _, m := range outdated {
 		c.replaceKey(m)
-	}
-}
-
-// refuseInitialMembers attempts a recovery in which some initial members have revoked node keys, and a survivor knows
-// that.
-func (d *disaster) refuseInitialMembers(outdated []*machine) {
-	d.endLoad()
-	var o recovery.Options
-	for _, m := range d.initialMembers() {
-		o.Nodes = append(o.Nodes, m.id)
-	}
-	d.shareValidKey(d.initialMembers())
-	for _, m := range d.initialMembers() {
-		if _, err := m.recoverStart(o); err == nil {
-			m.start()
-		}
-	}
-	if d.until(2*time.Second, func() bool { return outdated[0].node() != nil }) {
-		d.problem("K9: %s has become an initial member with a revoked key", outdated[0].id)
-	}
-	for _, m := range d.initialMembers() {
-		d.halt(m)
 	}
 }
 
@@ -361,10 +336,11 @@ func (c *cluster) switchSite(f *Fault, m, _ *machine) {
 	c.machines = second
 	c.retired = append(c.retired, first...)
 	c.setRoutes()
-	c.history = &judge.History{}
-	c.histories = append(c.histories, c.history)
+	for _, m := range second {
+		d.fates[m] = replaced
+	}
 	d.archives[second[0]] = &export
-	if c.history.Formation = d.found(second); c.history.Formation == nil {
+	if d.found(second) == nil {
 		return
 	}
 	for _, h := range c.histories[:len(c.histories)-1] {

@@ -23,13 +23,18 @@ type payer struct {
 // newPayer starts a cluster with some rules switched off.
 func newPayer(t *testing.T, size int, breaks ...string) *payer {
 	t.Helper()
+	return newPayerWith(t, &Plan{Nodes: size}, breaks...)
+}
+
+func newPayerWith(t *testing.T, plan *Plan, breaks ...string) *payer {
+	t.Helper()
 	key := publicKey(newKey(1, 2, 0))
-	o := Options{Seed: 1, Plan: &Plan{Nodes: size}, Break: breaks}
+	o := Options{Seed: 1, Plan: plan, Break: breaks}
 	c, err := newCluster(o, map[string]uint64{fmt.Sprintf("%x", key): 1000})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, m := range c.machines {
+	for _, m := range c.all() {
 		m.start()
 	}
 	p := &payer{cluster: c, t: t}

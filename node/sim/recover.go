@@ -3,17 +3,15 @@ package sim
 import (
 	"bytes"
 	"context"
-	"errors"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/admin/recovery"
-	membership "github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/sim/judge"
 	"github.com/baton-ha/baton/node/sim/simulated"
 )
@@ -22,14 +20,14 @@ import (
 type fate int
 
 const (
-	survives    fate = iota // an initial member with its own directory
-	restored                // an initial member with a stale copy of its directory
-	fromArchive             // an initial member with an empty directory and an old archive
-	fromReplica             // an initial member with the directory of a replica
-	replaced                // an initial member with an empty directory
-	joinsLater              // no initial member: it starts with an empty directory after the recovery
-	returns                 // no initial member: it starts with its old directory after the recovery
-	cutOff                  // no initial member: it runs all the time, behind a cut network
+	survives    fate = iota // it is left with its own directory
+	restored                // it is left with a stale copy of its directory
+	fromArchive             // it is left with an empty directory and an old archive
+	fromReplica             // it is left with the directory of a replica
+	replaced                // it is left with an empty directory
+	joinsLater              // it is named as lost, and is added with an empty directory after the recovery
+	returns                 // it is named as lost, and starts with its old directory after the recovery
+	cutOff                  // it is named as lost, and runs all the time behind a cut network
 )
 
 // disaster is the course of one recovery.
@@ -39,13 +37,17 @@ type disaster struct {
 	fates    map[*machine]fate
 	copies   map[*machine]*simulated.Backup
 	archives map[*machine]*bytes.Buffer
-	left     block.Height // the greatest final height that the initial members or their sources have certainly
+	// newFiles are those that a machine gets if the recovery does not invite it.
+	newFiles map[*machine]node.Config
+	final    block.Height // the greatest final height that the remaining machines have certainly
+	intact   bool         // a majority of the old voters is left, so no block may be lost
 }
 
 func (c *cluster) newDisaster(f *Fault) *disaster {
 	return &disaster{
 		cluster: c, rng: f.random(), fates: map[*machine]fate{},
 		copies: map[*machine]*simulated.Backup{}, archives: map[*machine]*bytes.Buffer{},
+		newFiles: map[*machine]node.Config{},
 	}
 }
 
@@ -56,11 +58,12 @@ func (d *disaster) with(fates ...fate) []*machine {
 	})
 }
 
-func (d *disaster) initialMembers() []*machine {
+// remaining returns the machines that are not lost.
+func (d *disaster) remaining() []*machine {
 	return d.with(survives, restored, fromArchive, fromReplica, replaced)
 }
 
-// loseMachines draws a fate for each machine, and recovers. The initial member m has blocks in any case.
+// loseMachines draws a fate for each machine, and recovers. The machine m remains with blocks in any case.
 func (c *cluster) loseMachines(f *Fault, m, _ *machine) {
 	d := c.newDisaster(f)
 	for _, other := range c.machines {
@@ -80,7 +83,7 @@ func (c *cluster) recoverBesideOld(f *Fault, m, _ *machine) {
 	d.happen(f)
 }
 
-// recoverNeedlessly recovers after a power failure, with all directories. Then nothing may be lost.
+// recoverNeedlessly recovers after a power failure, with a majority of the directories. Then nothing may be lost.
 func (c *cluster) recoverNeedlessly(f *Fault, _, _ *machine) { c.newDisaster(f).happen(f) }
 
 // processor returns m, or the first processor if m is a replica.
@@ -102,12 +105,13 @@ func (d *disaster) happen(f *Fault) {
 	if !d.mayRecover() {
 		return
 	}
+	d.limitSurvivors()
 	for _, m := range d.machines {
 		<-time.After(100*time.Millisecond + f.For/time.Duration(len(d.machines)))
 		d.logf("%s has the fate %d", m.id, d.fates[m])
 		d.backUp(m)
 	}
-	for _, m := range d.initialMembers() {
+	for _, m := range d.remaining() {
 		if len(d.with(cutOff)) > 0 || d.rng.IntN(3) == 0 {
 			d.isolate(m, true)
 		}
@@ -121,6 +125,19 @@ func (d *disaster) happen(f *Fault) {
 		}
 	}
 	d.recover()
+}
+
+// limitSurvivors leaves at most a bare majority of the directories. With more, the survivors that keep running would
+// elect a leader, and the recovery would be refused. So they would if the command ran on a machine without a vote.
+func (d *disaster) limitSurvivors() {
+	survivors, majority := d.with(survives), len(d.machines)/2+1
+	if len(survivors) < majority {
+		return
+	}
+	d.rng.Shuffle(len(survivors), func(i, j int) { survivors[i], survivors[j] = survivors[j], survivors[i] })
+	for _, m := range slices.Concat(survivors[majority:], d.with(restored, fromReplica)) {
+		d.fates[m] = replaced
+	}
 }
 
 func (d *disaster) backUp(m *machine) {
@@ -137,28 +154,25 @@ func (d *disaster) backUp(m *machine) {
 // recover does what the guide tells an operator to do, and returns when all machines are in one cluster again.
 func (d *disaster) recover() {
 	d.endLoad()
-	initialMembers := d.initialMembers()
+	members := d.remaining()
 	d.stopSurvivors()
 	for _, m := range d.machines {
 		d.isolate(m, false)
 	}
-	d.separate(initialMembers, d.with(cutOff), true)
+	d.separate(members, d.with(cutOff), true)
 	old := d.history
-	d.history = &judge.History{}
-	d.histories = append(d.histories, d.history)
-	f := d.found(initialMembers)
+	f := d.found(members)
 	if f == nil {
 		return
 	}
-	if f.Final.Height < d.left {
-		d.problem("I16: the recovery keeps the final blocks up to %d, but block %d was left", f.Final.Height, d.left)
+	if f.Final.Height < d.final {
+		d.problem("I16: the recovery keeps the final blocks up to %d, but block %d was left", f.Final.Height, d.final)
 	}
-	d.history.Formation = f
 	losers := d.with(returns, cutOff)
 	if len(losers) > 0 {
-		losers = d.meet(old, initialMembers, losers)
+		losers = d.meet(old, members, losers)
 	}
-	if intact := 2*len(d.with(survives)) > len(d.machines); d.history != old && !intact {
+	if d.history != old && !d.intact {
 		for _, h := range d.histories[:len(d.histories)-1] {
 			h.Lose(f.Final.Height + 1)
 		}
@@ -167,18 +181,12 @@ func (d *disaster) recover() {
 		d.halt(m)
 	}
 	for _, m := range append(losers, d.with(joinsLater)...) {
-		m.empty()
-		if slices.Contains(initialMembers, m) {
-			_ = m.disk.Remove(m.peersFile()) // it may have none yet
+		if slices.Contains(members, m) {
+			m.wipe() // its state_dir is that of the cluster that was not kept
 		}
-		if d.plan.Thief && slices.ContainsFunc(d.machines, m.misses) {
-			m.wipe()
-			*m.config = layout(*m.config, m.addr, d.machines)
-		}
-		m.history = d.history
-		m.start()
+		d.reinit(m)
 	}
-	for _, m := range d.machines { // a recovered cluster admits only its initial members
+	for _, m := range d.machines {
 		if !d.isMember(m) {
 			d.insist(m.addRequest(), func() bool { return d.isMember(m) })
 		}
@@ -188,7 +196,19 @@ func (d *disaster) recover() {
 	d.beginLoad(d.all())
 }
 
-// stopSurvivors stops the initial members and the replicas, and gives each initial member its directory.
+// reinit starts the node of a machine with an empty data directory. It gets new files if its own ones lack a member.
+func (d *disaster) reinit(m *machine) {
+	d.halt(m)
+	m.empty()
+	if d.plan.Thief && slices.ContainsFunc(d.machines, m.misses) {
+		m.wipe()
+		*m.config = layout(*m.config, m.addr, d.machines)
+	}
+	m.history = d.history
+	m.start()
+}
+
+// stopSurvivors stops the remaining machines and the replicas, and gives each remaining machine its directory.
 func (d *disaster) stopSurvivors() {
 	var replica *machine
 	var height block.Height
@@ -199,102 +219,23 @@ func (d *disaster) stopSurvivors() {
 		}
 		d.halt(m)
 	}
-	for _, m := range d.initialMembers() {
-		d.left = max(d.left, m.height())
+	for _, m := range d.remaining() {
+		d.final = max(d.final, m.height())
 		d.halt(m)
 		switch fate := d.fates[m]; {
 		case fate == restored:
 			m.disk.Restore(d.copies[m])
 		case fate == fromReplica && replica != nil:
 			m.disk.Restore(replica.disk.Backup(dataDir))
-			d.left = max(d.left, height)
+			d.final = max(d.final, height)
 		case fate != survives:
 			m.empty()
 		}
 	}
-}
-
-// found runs `recover start` on each initial member and starts it. Some lose their power meanwhile.
-func (d *disaster) found(initialMembers []*machine) *recovery.Formation {
-	var ids []string
-	for _, m := range initialMembers {
-		id := m.id
-		if refusesKeyOf(initialMembers, m) {
-			id += "=" + block.KeyOf(m.config.Peer.Key).String()
-		}
-		ids = append(ids, id)
-	}
-	d.shareValidKey(initialMembers)
-	named := block.Height(0)
-	for _, i := range d.rng.Perm(len(initialMembers)) {
-		m := initialMembers[i]
-		o := recovery.Options{Nodes: ids}
-		if file := d.archives[m]; file != nil {
-			o.Sources = []recovery.Source{{Name: "archive", Archive: file}}
-		}
-		report, err := m.recoverStart(o)
-		if err != nil && strings.Contains(err.Error(), "lacks the processor key") { // an old backup may lack it
-			o.Force = true
-			report, err = m.recoverStart(o)
-		}
-		if err != nil {
-			d.problem("recover start on %s: %v", m.id, err)
-			return nil
-		}
-		named = max(named, report.LostFrom)
-		m.history = d.history
-		m.start()
-		<-time.After(between(d.rng, 0, time.Second))
-	}
-	for range d.rng.IntN(3) {
-		m := oneOf(d.rng, initialMembers...)
-		<-time.After(between(d.rng, 0, 2*time.Second))
-		m.kill(true)
-		m.start()
-	}
-	// The first initial member may have started, and followed a grant of the root keys, before another one has the
-	// formation.
-	d.until(recoveryLimit, func() bool {
-		return allReady(initialMembers) || slices.ContainsFunc(initialMembers, lacksValidKey)
-	})
-	if slices.ContainsFunc(initialMembers, lacksValidKey) {
-		for _, m := range initialMembers {
-			d.halt(m)
-		}
-		d.shareValidKey(initialMembers)
-		for _, m := range initialMembers {
-			m.start()
-		}
-	}
-	if !d.await("the initial members have a leader", func() bool { return allReady(initialMembers) }) {
-		return nil
-	}
-	if !d.until(5*time.Second, func() bool { return rotated(initialMembers[0]) }) {
-		d.rotateUntilDone(initialMembers[0], true, true) // no initial member has the present key
-	}
-	f := initialMembers[0].show().Formation
-	if f != nil && named > f.Final.Height+1 {
-		d.problem("I16: recover start has promised block %d, the formation only %d", named-1, f.Final.Height)
-	}
-	return f
-}
-
-// refusesKeyOf reports whether an initial member has stored another node key of m. Then the operator must name the key.
-func refusesKeyOf(initialMembers []*machine, m *machine) bool {
-	return slices.ContainsFunc(initialMembers, func(other *machine) bool {
-		file := membership.PeersFile{Disk: other.disk, Dir: stateDir, ID: other.id}
-		inFile, _ := file.Read() // recover start reports the errors
-		inStore, _ := membership.PeersFile{Disk: other.disk, ID: other.id}.Newest(dataDir, nil)
-		return slices.ContainsFunc(slices.Concat(inFile.Peers, inStore.Peers), func(p membership.StoredPeer) bool {
-			return p.ID == m.id && p.Key != block.KeyOf(m.config.Peer.Key)
-		})
-	})
+	d.intact = 2*len(d.with(survives)) > len(d.machines)
 }
 
 func (m *machine) peersFile() string { return filepath.Join(stateDir, m.id+".peers.json") }
-
-// lacksValidKey reports whether the standby of a machine asks for the processor key of another initial member.
-func lacksValidKey(m *machine) bool { return strings.Contains(m.waiting(), "`key export-processor`") }
 
 // rotated reports whether the recovered cluster of a machine has replaced the processor key.
 func rotated(m *machine) bool {
@@ -304,11 +245,11 @@ func rotated(m *machine) bool {
 
 // meet lets the new cluster make blocks, and then brings machines of the old one back. It returns the machines whose
 // history does not stay.
-func (d *disaster) meet(old *judge.History, initialMembers, former []*machine) (losers []*machine) {
-	d.beginLoad(initialMembers)
+func (d *disaster) meet(old *judge.History, members, former []*machine) (losers []*machine) {
+	d.beginLoad(members)
 	<-time.After(between(d.rng, 0, 2*time.Second))
 	d.endLoad()
-	d.separate(initialMembers, former, false)
+	d.separate(members, former, false)
 	for _, m := range former {
 		m.start()
 	}
@@ -316,22 +257,22 @@ func (d *disaster) meet(old *judge.History, initialMembers, former []*machine) (
 		return former
 	}
 	if 2*len(former) <= len(d.machines) {
-		if d.until(3*time.Second, func() bool { return allStandBy(initialMembers[:1]) }) {
+		if d.until(3*time.Second, func() bool { return allStandBy(members[:1]) }) {
 			d.problem("a minority of the old cluster has halted the new one")
 		}
 		return former
 	}
 	<-time.After(3 * time.Second) // all nodes learn whether an operator has to decide
-	if !slices.ContainsFunc(former, func(m *machine) bool { return !initialMembers[0].holds(m.show().Position.Tip) }) {
-		d.await("F4: the new cluster goes on", func() bool { return allReady(initialMembers) })
+	if !slices.ContainsFunc(former, func(m *machine) bool { return !members[0].holds(m.show().Position.Tip) }) {
+		d.await("F4: the new cluster goes on", func() bool { return allReady(members) })
 		return former
 	}
-	if !d.await("I10: the new cluster stops signing", func() bool { return allStandBy(initialMembers) }) {
+	if !d.await("I10: the new cluster stops signing", func() bool { return allStandBy(members) }) {
 		return former
 	}
-	winners := initialMembers
+	winners := members
 	losers = former
-	if forks := initialMembers[0].show().Forks; len(forks) != 1 {
+	if forks := members[0].show().Forks; len(forks) != 1 {
 		d.problem("recover show lists %d other clusters", len(forks))
 	} else if d.rng.IntN(2) == 0 {
 		winners, losers = losers, winners
@@ -432,84 +373,4 @@ func allReady(ms []*machine) bool {
 
 func allStandBy(ms []*machine) bool {
 	return !slices.ContainsFunc(ms, func(m *machine) bool { return m.waiting() == "" })
-}
-
-// recoveryConfig returns the settings of a process on the machine.
-func (m *machine) recoveryConfig(p *process) recovery.Config {
-	cfg, err := p.configure(*m.config).Recovery()
-	if err != nil {
-		panic(err) // nodes have run with this genesis
-	}
-	m.c.breakRules(&cfg)
-	return cfg
-}
-
-// recoverStart runs `recover start` on a machine whose node is stopped.
-func (m *machine) recoverStart(o recovery.Options) (*recovery.Report, error) {
-	p := m.newProcess()
-	defer p.host.Kill(false)
-	return recovery.Start(context.Background(), m.recoveryConfig(p), o)
-}
-
-// keep runs `recover keep` on a machine whose node runs or stands by.
-func (m *machine) keep() error { return recovery.Keep(context.Background(), m.recoveryConfig(m.run)) }
-
-// show runs `recover show`.
-func (m *machine) show() *recovery.Overview {
-	p := m.run
-	if p == nil {
-		p = m.newProcess()
-		defer p.host.Kill(false)
-	}
-	o, err := recovery.Show(context.Background(), m.recoveryConfig(p))
-	if err != nil {
-		m.c.problem("recover show on %s: %v", m.id, err)
-		return recovery.NewOverview(&recovery.NodeStatus{}, false)
-	}
-	return o
-}
-
-// serveOrStandBy runs the node of a process, and a standby in its place whenever it must not run.
-func (m *machine) serveOrStandBy(ctx context.Context, p *process) error {
-	for ctx.Err() == nil {
-		if err := m.serve(ctx, p); !errors.Is(err, recovery.ErrStandby) {
-			return err
-		}
-		p.mu.Lock()
-		p.server = nil
-		p.mu.Unlock()
-		s, err := recovery.NewStandby(ctx, m.recoveryConfig(p))
-		if err != nil {
-			return err
-		}
-		p.standby.Store(s)
-		err = s.Run(ctx)
-		p.standby.Store(nil)
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// waiting returns what the standby of the machine waits for, "" if none runs.
-func (m *machine) waiting() string {
-	m.mu.Lock()
-	p := m.run
-	m.mu.Unlock()
-	if p == nil {
-		return ""
-	}
-	if s := p.standby.Load(); s != nil {
-		return s.Waiting()
-	}
-	return ""
-}
-
-// height returns the final height of the running node or replica, 0 if there is none.
-func (m *machine) height() block.Height {
-	if s := m.server(); s != nil {
-		return s.Latest(context.Background())
-	}
-	return 0
 }

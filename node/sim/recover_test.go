@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/node/sim/simulated"
 )
@@ -26,8 +28,12 @@ var recoveries = []struct {
 	tell               func(p *payer, a, b, c *machine)
 }{
 	{"the old cluster lives", "F1-ask-nobody", "F1:", oldClusterLives},
+	{"two survivors are stopped", "F1-silent", "F1:", survivorsAreStopped},
+	{"a majority has no leader yet", "F1-majority", "F1:", majorityWithoutLeader},
 	{"a block is durable and not final", "F2-final-only", "I16:", durableBlock},
-	{"archives of different lengths", "F3-own-chain", "I8:", differentArchives},
+	{"another node has more blocks", "F2-own-chain", "I16:", otherHasMoreBlocks},
+	{"force drops a final block", "F2-drop-final", "I10:", forceDropsFinalBlock},
+	{"clients wait for three voters", "K5-no-wait", "K5:", clientsWaitForVoters},
 	{"an empty node joins", "F3-no-cert", "I14:", emptyNodeJoins},
 	{"the old machines return", "F4-no-halt", "I10:", oldMachinesReturn},
 	{"an import has lost blocks", "F5-any-import", "I8:", importWithLostBlocks},
@@ -38,8 +44,14 @@ var recoveries = []struct {
 //nolint:unparam,nolintlint // only the mutation tests give breaks
 func problemsOf(t *testing.T, tell func(p *payer, a, b, c *machine), breaks ...string) (problems string) {
 	t.Helper()
+	return problemsWith(t, &Plan{Nodes: 3}, tell, breaks...)
+}
+
+// problemsWith is problemsOf with the machines and the application of a plan.
+func problemsWith(t *testing.T, plan *Plan, tell func(p *payer, a, b, c *machine), breaks ...string) (problems string) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		p := newPayer(t, 3, breaks...)
+		p := newPayerWith(t, plan, breaks...)
 		order := []*machine{p.leader()}
 		for _, m := range p.machines {
 			if m != order[0] {
@@ -49,7 +61,7 @@ func problemsOf(t *testing.T, tell func(p *payer, a, b, c *machine), breaks ...s
 		p.pay(order[0], 3)
 		p.await("all have the blocks", p.settled())
 		tell(p, order[0], order[1], order[2])
-		for _, m := range p.machines {
+		for _, m := range p.all() {
 			p.halt(m)
 		}
 		<-time.After(2 * time.Minute) // timers that nobody stops
@@ -71,28 +83,68 @@ func TestRecovery(t *testing.T) {
 	}
 }
 
-// order stops a node, runs `recover start` with some archives, and starts the node.
-func (p *payer) order(m *machine, initialMembers []*machine, archives ...[]byte) {
-	p.t.Helper()
-	p.halt(m)
-	var o recovery.Options
-	for _, f := range initialMembers {
-		o.Nodes = append(o.Nodes, f.id)
+// options returns the options of `recover start` with some lost machines and some archives.
+func options(lost []*machine, archives ...[]byte) (o recovery.Options) {
+	for _, m := range lost {
+		o.Lost = append(o.Lost, m.id)
 	}
 	for _, file := range archives {
 		o.Sources = append(o.Sources, recovery.Source{Archive: bytes.NewReader(file)})
 	}
-	if _, err := m.recoverStart(o); err != nil {
+	return o
+}
+
+// form stops a node, runs `recover start`, starts the node, and waits until it leads.
+func (p *payer) form(m *machine, o recovery.Options) *recovery.Formation {
+	p.t.Helper()
+	p.halt(m)
+	f, err := m.recoverStart(o)
+	if err != nil {
 		p.t.Fatal(err)
 	}
 	m.start()
+	p.await("the first member leads", func() bool { n := m.node(); return n != nil && n.Leading() })
+	return f
 }
 
-// recoverAlone makes m the only voter of a new cluster.
+// recoverAlone makes m the only voter of a new cluster, and lets it go on without others.
 func (p *payer) recoverAlone(m *machine, archives ...[]byte) {
 	p.t.Helper()
-	p.order(m, []*machine{m}, archives...)
-	p.await("the initial member leads", func() bool { return allReady([]*machine{m}) })
+	p.form(m, options(p.without(m), archives...))
+	if !allReady([]*machine{m}) {
+		p.rotate(m, false, false)
+	}
+	p.await("the first member serves clients", func() bool { return allReady([]*machine{m}) })
+}
+
+// refuses reports a problem of a rule unless `recover start` on a stopped node is refused for a reason, and leaves the
+// directory in its cluster.
+func (p *payer) refuses(rule string, m *machine, o recovery.Options, why string) bool {
+	before := m.show()
+	_, err := m.recoverStart(o)
+	after := m.show()
+	if !errors.Is(err, recovery.ErrRefused) || !strings.Contains(err.Error(), why) || after.Intent != nil ||
+		after.Cluster != before.Cluster {
+		p.problem("%s: want a refusal on %s with %q, got %v", rule, m.id, why, err)
+		return false
+	}
+	return true
+}
+
+// answering starts some machines, and waits until their nodes run or stand by.
+func (p *payer) answering(machines ...*machine) {
+	p.t.Helper()
+	for _, m := range machines {
+		m.start()
+		p.await(m.id+" answers", func() bool { return m.node() != nil || m.waiting() != "" })
+	}
+}
+
+// reinit runs `reinit` on a machine, and starts it.
+func (p *payer) reinit(m *machine) {
+	p.halt(m)
+	m.empty()
+	m.start()
 }
 
 // add runs `member add` with the key of a machine.
@@ -119,70 +171,139 @@ func lose(machines ...*machine) {
 }
 
 func oldClusterLives(p *payer, a, b, c *machine) {
-	refused := func(why string, initialMembers ...string) {
-		_, err := c.recoverStart(recovery.Options{Nodes: initialMembers})
-		if !errors.Is(err, recovery.ErrRefused) || !strings.Contains(err.Error(), why) || c.show().Intent != nil {
-			p.problem("F1: want a refusal with %q, got %v", why, err)
-		}
-	}
 	p.halt(c)
-	refused("has a leader", a.id, b.id, c.id)
+	if !p.refuses("F1", c, options(nil), "has a leader") {
+		return
+	}
 	a.kill(true)
-	refused(b.id+" answers", c.id)
+	p.refuses("F1", c, options([]*machine{a, b}), b.id+" is not lost")
+	p.refuses("F1", c, options([]*machine{a, c}), c.id+" is not lost")
 	defer b.freeze()()
-	refused("a paused node", c.id)
+	p.refuses("F1", c, options([]*machine{a, b}), "a paused node")
 }
 
-// loseLeaderAfterReceipt lets the leader a acknowledge a payment, and loses it before b learns of the commit. c is
-// lost, too. It returns the hash of that block.
-func (p *payer) loseLeaderAfterReceipt(a, b, c *machine) block.Hash {
+// Each survivor could form a cluster, and the two would sign different blocks 4.
+func survivorsAreStopped(p *payer, a, b, c *machine) {
+	lose(a)
+	p.halt(b)
+	p.halt(c)
+	p.refuses("F1", b, options([]*machine{a}), "no answer from "+c.id)
+	p.refuses("F1", c, options([]*machine{a}), "no answer from "+b.id)
+}
+
+// Only a cut keeps b and c from electing a leader, and it may end at any time.
+func majorityWithoutLeader(p *payer, a, b, c *machine) {
+	p.cut(b, c, true)
+	a.kill(true)
+	p.refuses("F1", a, options(nil), "can elect a leader")
+}
+
+// receiptBeforeCommit loses c, lets the leader a acknowledge a payment, and cuts the power of b before b learns of the
+// commit. It returns the hash of that block.
+func (p *payer) receiptBeforeCommit(a, b, c *machine) block.Hash {
 	lose(c)
 	p.net.Change(b.id, a.id, func(r *simulated.Route) { r.Delay = 50 * time.Millisecond })
 	time.AfterFunc(25*time.Millisecond, func() { p.net.Change(a.id, b.id, func(r *simulated.Route) { r.Cut = true }) })
 	p.pay(a, 1)
-	acknowledged := a.node().Status().TipHash
-	lose(a)
 	b.kill(true)
 	p.heal()
-	return acknowledged
+	return a.node().Status().TipHash
+}
+
+// loseLeaderAfterReceipt is receiptBeforeCommit, after which a is lost, too.
+func (p *payer) loseLeaderAfterReceipt(a, b, c *machine) block.Hash {
+	defer lose(a)
+	return p.receiptBeforeCommit(a, b, c)
 }
 
 func durableBlock(p *payer, a, b, c *machine) {
+	older := p.export(a, false) // a source that ends below the durable block must not cut it off
 	acknowledged := p.loseLeaderAfterReceipt(a, b, c)
 	if o := b.show(); o.FinalHeight != 3 || o.DurableHeight != 4 || !o.Trusted || o.Running {
 		p.t.Errorf("the survivor shows %+v", o)
 	}
-	for _, m := range []*machine{a, c} {
-		p.order(m, p.machines)
-	}
-	p.await("the initial members say what they wait for", func() bool {
-		return strings.HasSuffix(a.waiting(), fmt.Sprintf("waiting for %s (no answer)", b.id))
-	})
-	p.order(b, p.machines)
-	p.await("the cluster is formed", p.settled())
+	p.answering(a, c)
+	f := p.form(b, options(nil, older))
+	p.await("the others join by themselves", p.settled())
 	if p.lacks(4, acknowledged) {
 		p.problem("I16: block 4 is lost")
 	}
+	if s := b.node().Status(); s.Term != uint64(f.Term)+1 || !p.allVote() || !rotated(b) {
+		p.problem("want three voters and a new key in term %d, got %+v", f.Term+1, s)
+	}
 }
 
-// The initial member with the longest archive is cut off right after the formation.
-func differentArchives(p *payer, a, _, _ *machine) {
-	shorter := p.export(a, false)
+func otherHasMoreBlocks(p *payer, a, b, c *machine) {
+	p.halt(c)
 	p.pay(a, 2)
-	longer := p.export(a, false)
 	want := a.node().Status().TipHash
-	lose(p.machines...)
-	first, others := p.machines[0], p.machines[1:]
-	p.order(first, p.machines, longer)
-	for _, m := range others {
-		p.order(m, p.machines, shorter)
+	lose(b)
+	if !p.refuses("I16", c, options([]*machine{b}), fmt.Sprintf("%q at %s has a better", a.id, a.config.Peer.Listen)) {
+		return
 	}
-	p.await("a majority has started", func() bool { return others[0].node() != nil && others[1].node() != nil })
-	first.kill(true)
-	p.await("the others have a leader", func() bool { return allReady(others) })
+	p.halt(a)
+	p.answering(c)
+	p.form(a, options([]*machine{b}))
+	p.await("the other survivor names its next step", func() bool { return strings.Contains(c.waiting(), "`reinit`") })
+	p.reinit(c)
+	p.add(b)
+	b.start()
+	p.await("all vote", p.allVote)
 	if p.lacks(5, want) {
-		p.problem("I8: the cluster goes on below block 5, which %s has as final", first.id)
+		p.problem("I16: block 5 is lost")
 	}
+}
+
+// The survivor b lacks the signature of block 5 and its key. The survivor a has signed that block.
+func forceDropsFinalBlock(p *payer, a, b, c *machine) {
+	p.rotate(a, false, false)
+	p.await("all have the block", p.settled())
+	p.receiptBeforeCommit(a, b, c)
+	p.removeRing(b)
+	o := options([]*machine{c})
+	o.Force = true
+	if _, err := b.recoverStart(o); err == nil || !strings.Contains(err.Error(), "has the final block 5") {
+		p.problem("I10: the new cluster may sign another block 5: %v", err)
+	}
+}
+
+func (p *payer) removeRing(m *machine) {
+	ring := m.config.KeyRing()
+	if err := m.disk.Remove(ring.Path()); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+func clientsWaitForVoters(p *payer, a, b, c *machine) {
+	lose(b, c)
+	p.form(a, options([]*machine{b, c}))
+	waits := func(text, next string) bool {
+		var verdict api.Verdict
+		if !p.until(10*time.Second, func() bool {
+			verdict = a.node().Cluster().Verdict
+			return strings.HasPrefix(verdict.Text, "RECOVERING") && strings.HasSuffix(verdict.Text, text)
+		}) || !strings.Contains(verdict.Next, next) {
+			p.problem("K5: want %q and %q, got %+v", text, next, verdict)
+			return false
+		}
+		_, err := a.node().Submit(p.t.Context(), &block.Tx{})
+		answer, _ := errors.AsType[*api.Error](err)
+		if answer == nil || answer.Status != http.StatusServiceUnavailable || a.node().Ready() == nil {
+			p.problem("K5: a client gets %v", err)
+		}
+		return !p.until(3*time.Second, func() bool { return a.height() > 3 })
+	}
+	if !waits("it is on 1. New machines needed: 2", "member add") {
+		return
+	}
+	p.add(b)
+	p.add(c)
+	b.start()
+	if !waits("it is on 2. Not joined yet: "+c.id, "Start the invited nodes") {
+		p.problem("K5: two voters have made a block")
+	}
+	c.start()
+	p.pay(a, 1)
 }
 
 // The node wants a state that the old cluster has committed.
@@ -238,7 +359,7 @@ func oldMachinesReturn(p *payer, a, b, c *machine) {
 	p.pay(a, 1)
 }
 
-// The lost blocks have a term that the initial member has never seen.
+// The lost blocks have a term that the first member has never seen.
 func importWithLostBlocks(p *payer, a, b, _ *machine) {
 	shorter := p.export(a, false)
 	for range 2 {
@@ -277,7 +398,7 @@ func importWithLostBlocks(p *payer, a, b, _ *machine) {
 }
 
 // A second recovery takes nothing of the history that the first one has ended, and is the later one although its
-// initial member knows nothing of the first.
+// first member knows nothing of the first.
 func TestSecondRecovery(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
@@ -295,21 +416,24 @@ func TestSecondRecovery(t *testing.T) {
 		p.await("the new cluster has its key", func() bool { return c.height() == 4 })
 		p.halt(c)
 		for _, file := range lost {
-			o := recovery.Options{Nodes: []string{c.id}, Sources: []recovery.Source{{Archive: bytes.NewReader(file)}}}
+			o := options(nil, file)
 			if _, err := c.recoverStart(o); !errors.Is(err, archive.ErrRefused) || c.show().FinalHeight != 4 {
 				p.problem("an archive with lost blocks: %v", err)
 			}
 		}
-		for _, m := range []*machine{b, c} {
-			p.order(m, []*machine{b, c})
-		}
-		p.await("the old node is no source", func() bool { return strings.Contains(c.waiting(), "earlier recovery") })
-		lose(b)
-		p.order(b, []*machine{b, c})
-		p.await("the two go on", func() bool { return allReady([]*machine{b, c}) })
+		// The old machine has the longer chain. It does not count, and forms no cluster beside the newer one.
+		p.answering(b)
+		p.form(c, options(nil))
+		p.add(a)
+		a.start()
+		p.await("two vote", func() bool { return p.vote([]*machine{a, c}) })
+		p.halt(b)
+		lose(a)
+		p.refuses("F2", b, options([]*machine{a}), "an earlier recovery has ended")
 
 		lose(b)
 		p.halt(c)
+		a.wipe()
 		p.recoverAlone(a, early)
 		c.start()
 		p.await("the earlier cluster is refused", func() bool { return strings.Contains(c.waiting(), "refused") })

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"errors"
 	"time"
 
 	"github.com/baton-ha/baton/node"
@@ -16,7 +15,24 @@ var restores = []struct {
 	{"two machines are restored", "R3-cold", "R3:", twoAreRestored},
 	{"a replaced disk is restored", "R3-replaced", "R3:", replacedDiskReturns},
 	{"a removed member returns", "R26-rejoin", "R26:", removedMemberReturns},
+	{"a backup is restored onto an old disk", "F6-old-disk", "F6:", restoreOntoOldDisk},
 	{"a backup is restored beside its cluster", "F6-no-origin", "F6:", restoreBesideOldCluster},
+}
+
+// The operator wants to go back to the backup. With an old directory the chain would go on from the newest block.
+func restoreOntoOldDisk(p *payer, a, b, c *machine) {
+	o := options([]*machine{c}, p.export(a, false))
+	o.Origin = &recovery.Origin{}
+	p.pay(a, 2)
+	lose(b, c)
+	b.wipe()
+	p.halt(a)
+	p.answering(b)
+	if p.refuses("F6", a, o, "move both away") {
+		p.halt(b)
+		p.answering(a)
+		p.refuses("F6", b, o, "move both away")
+	}
 }
 
 // The config of the new machine has no old address. Only the backup has them.
@@ -25,10 +41,7 @@ func restoreBesideOldCluster(p *payer, a, _, c *machine) {
 	files.Peer.Peers = []node.Peer{files.Peer.Self()}
 	p.restoreFiles(c, files)
 	origin := recovery.Origin{Addresses: []string{a.config.Peer.Self().Addr}}
-	_, err := c.recoverStart(recovery.Options{Nodes: []string{c.id}, Origin: &origin})
-	if !errors.Is(err, recovery.ErrRefused) {
-		p.problem("F6: want a refusal, got %v", err)
-	}
+	p.refuses("F6", c, recovery.Options{Origin: &origin}, "has a leader")
 }
 
 // The followers come back without two blocks. The leader has them, and keeps them in a recovery.

@@ -44,7 +44,7 @@ groups:
 
       # A node needs an operator.
       - alert: BatonNodeFault
-        expr: baton_health{reason=~"frozen|removed|replaced|no_majority|cut_off|large_packets|stuck|peer_link|other_chain|other_cluster|code_missing|processor_key|disk_full|disk_failing|damaged|index"} == 1
+        expr: baton_health{reason=~"frozen|removed|replaced|no_majority|recovering|cut_off|large_packets|stuck|peer_link|other_chain|other_cluster|code_missing|processor_key|disk_full|disk_failing|damaged|index"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:

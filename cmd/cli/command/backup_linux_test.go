@@ -89,6 +89,12 @@ func (s *site) stop() {
 	s.nodes = nil
 }
 
+// stopStarted stops one of the running nodes. They count in the order of their starts.
+func (s *site) stopStarted(i int) {
+	s.nodes[i].wait(s.t)
+	s.nodes = slices.Delete(s.nodes, i, i+1)
+}
+
 func (s *site) status(what string, ok func(api.Status) bool) api.Status {
 	s.t.Helper()
 	return awaitStatus(s.t, at(s.hosts[0]), what, ok)
@@ -130,11 +136,15 @@ func (s *site) recoverCommand(i int) []string {
 	return s.on(i, "recover start --chain-id mine --restored "+filepath.Join(s.dir, restoredDir))
 }
 
-func (s *site) recoverAll(p *Program) {
+// recoverAll starts all nodes but the first one, forms the cluster there, and starts that node, too.
+func (s *site) recoverAll(p *Program, flags ...string) {
 	s.t.Helper()
-	for i := range s.hosts {
-		clitest.MustHave(s.t, clitest.Good(s.t, p, s.recoverCommand(i)...), "No old node answers")
+	for i := 1; i < len(s.hosts); i++ {
+		s.startNode(i, flags...)
+		awaitStatus(s.t, at(s.hosts[i]), "the node answers", func(api.Status) bool { return true })
 	}
+	clitest.MustHave(s.t, clitest.Good(s.t, p, s.recoverCommand(0)...), "was formed by node1")
+	s.startNode(0, flags...)
 }
 
 func TestRestoreAfterChangesOfKeys(t *testing.T) {
@@ -166,14 +176,12 @@ func TestRestoreAfterChangesOfKeys(t *testing.T) {
 	next, restore := old.successor(2)
 	clitest.MustHave(t, refused(t, restore...), "an old node answers at "+old.hosts[0])
 	clitest.MustHave(t, good(t, append(restore, "--force")...), fmt.Sprint("from height ", last.To+1), "the root key")
-	clitest.MustHave(t, refused(t, next.recoverCommand(1)...), "the old node node1 answers")
+	clitest.MustHave(t, refused(t, next.recoverCommand(1)...), `"node1" at `+old.hosts[0], "move both away")
 	old.stop()
 
 	next.recoverAll(p)
-	next.start()
 	next.pay()
 	next.wantPaid(4)
-	next.status("node3 is locked out", func(st api.Status) bool { return slices.Contains(st.Removed, "node3") })
 	for range 2 {
 		if removed := next.backUp(p, 0).Removed; len(removed) > 0 {
 			t.Errorf("the new cluster has removed %q", removed)
@@ -236,7 +244,6 @@ func TestRestoredFilesHaveSecretsAndBeginNoChain(t *testing.T) {
 	next.status("the node waits", func(st api.Status) bool { return strings.Contains(st.Health, "or a backup") })
 	next.stop()
 	next.recoverAll(p)
-	next.start()
 	next.pay()
 	next.wantPaid(2)
 }
@@ -312,6 +319,67 @@ func TestBadBackups(t *testing.T) {
 	}
 }
 
+// The operator wants to go back to the backup, and has left the old data directory in place.
+func TestRestoreOntoOldDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	p, old := batonProgram(), newSite(t, 1)
+	old.start()
+	old.pay()
+	old.backUp(p, 0)
+	old.pay()
+	old.stop()
+	next, restore := old.successor(1)
+	clitest.MustHave(t, good(t, restore...), "test ! -e /etc/baton/config.json && scp")
+	old.must(os.Rename(old.file(0, "data"), next.file(0, "data")))
+	clitest.MustHave(t, refused(t, next.recoverCommand(0)...), "with blocks up to 2", "move both away")
+	old.must(os.Rename(next.file(0, "data"), old.file(0, "data")))
+	next.recoverAll(p)
+	next.pay()
+	next.wantPaid(2)
+}
+
+// Three of five machines are lost, and the survivor on which the operator begins lacks a block.
+func TestRecoverThreeOfFive(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 5)
+	s.start()
+	until(t, s.on(0, "status"), "5 of 5 voters")
+	s.pay()
+	s.stopStarted(1)
+	s.pay()
+	s.status("node1 has the block", func(st api.Status) bool { return st.Height == 2 })
+	s.stop()
+
+	const recoverStart = "recover start --chain-id mine --lost node3,node4,node5"
+	clitest.MustHave(t, refused(t, s.on(1, recoverStart)...), "no answer from node1")
+	s.startNode(0)
+	until(t, s.on(1, recoverStart), `"node1" at `+s.hosts[0], "has a better chain", "exit 1")
+	s.stop()
+	s.startNode(1)
+	until(t, s.on(0, recoverStart), "Invited: node2", "Removed: node5", "from height 3 on", "exit 0")
+	s.startNode(0)
+	until(t, s.on(0, "status"), "RECOVERING", "Not joined yet: node2. New machines needed: 1", "`baton reinit`", "exit 2")
+	eventually(t, "the other survivor halts", func() bool { return metric(t, at(s.hosts[1]), "baton_standby") == "1" })
+
+	s.stopStarted(0)
+	until(t, s.on(1, "reinit"), "is empty", "exit 0")
+	if old, _ := filepath.Glob(s.file(1, "data.old-*/*")); len(old) == 0 {
+		t.Error("the old data directory is gone")
+	}
+	s.startNode(1)
+	until(t, s.on(0, "status"), "RECOVERING", "it is on 2. New machines needed: 1", "member add", "exit 2")
+	out := filepath.Join(t.TempDir(), "new")
+	until(t, s.on(0, "member add --id node3 --host "+s.hosts[2]+" --out "+out), "exit 0")
+	s.nodes = append(s.nodes, start(t, filepath.Join(out, "config.json")))
+	until(t, s.on(0, "status"), ": 3 of 3 voters")
+	s.pay()
+	s.wantPaid(3)
+}
+
 func TestRestoreOfPrunedChain(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
@@ -331,7 +399,6 @@ func TestRestoreOfPrunedChain(t *testing.T) {
 	next, restore := old.successor(3)
 	clitest.MustHave(t, good(t, restore...), fmt.Sprint("Lost: the blocks below ", res.From))
 	next.recoverAll(p)
-	next.start()
 	next.pay()
 	next.wantPaid(paid + 1)
 }
@@ -361,8 +428,7 @@ func TestRestoreAfterUpgrades(t *testing.T) {
 	old.stop()
 	next, restore := old.successor(2)
 	clitest.Good(t, last, restore...)
-	next.recoverAll(last)
-	next.start("--versions", "c")
+	next.recoverAll(last, "--versions", "c")
 	next.pay()
 	next.wantPaid(4)
 }

@@ -228,10 +228,9 @@ func TestMistakeDate(t *testing.T) {
 	launch.Kill(c.Nodes...)
 	c.setDate("Friday")
 	c.ok(errors.Join(os.RemoveAll(second.Data), os.RemoveAll(late.Data)))
-	for _, n := range c.processors {
-		c.command(n, "recover", "start", "--nodes", "node1,node2,node3", "--chain-id", c.Genesis.ChainID)
-	}
-	c.ok(launch.Start(c.processors...))
+	c.ok(launch.Start(second, late))
+	c.command(first, "recover", "start", "--chain-id", c.Genesis.ChainID)
+	c.ok(first.Start())
 	c.allHave(c.pays())
 }
 

@@ -61,8 +61,8 @@ func (f *decisionFlags) open(p *Program) (*config.Node, recovery.Config, error) 
 	case f.chainID != cfg.ChainID:
 		err = fmt.Errorf("--chain-id is %q, but %s belongs to the chain %q", f.chainID, f.config, cfg.ChainID)
 	case files.Config.Replica():
-		err = fmt.Errorf("%s is a replica and has no processor key: write the files of a processor for this machine "+
-			"with `%s member layout`, and keep the data directory", cfg.ID, p.Program)
+		err = fmt.Errorf("%s is a replica and has no processor key: give this machine the files of a processor, "+
+			"and keep the data directory (SECOND-SITE.md), or name that directory in --from on a processor", cfg.ID)
 	}
 	return files, cfg, err
 }
@@ -155,7 +155,7 @@ func clusterText(s *recovery.NodeStatus) string {
 	id := core.ClusterID(s.Cluster).String()
 	switch {
 	case s.Intent != nil:
-		return "to be formed"
+		return "none, left by `recover start`"
 	case s.Cluster.IsZero():
 		return "none"
 	case s.Waiting != "":
@@ -196,25 +196,21 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 		asJSON      bool
 	)
 	cmd := &cobra.Command{
-		Use: "start --nodes ID,... --chain-id ID [--from SOURCE]...", Args: cobra.NoArgs,
-		Short: "Form a new cluster from the best of all that is left",
-		Long: "start makes a stopped node an initial member of a new cluster. Run it with the same --nodes on\n" +
-			"each of these nodes, then start them. They compare their chains, all adopt the best one, and go on\n" +
-			"from there. An initial member's data directory may be that of a processor or a replica, a stale\n" +
-			"copy, or empty.\n\n" +
+		Use: "start --chain-id ID [--lost ID,...] [--from SOURCE]...", Args: cobra.NoArgs,
+		Short: "Form a new cluster on the machine with the best chain",
+		Long: "start makes a stopped node the only voter of a new cluster. Run it on one machine, and leave the\n" +
+			"other nodes running: each member must answer, or be named in --lost. It refuses if they have a\n" +
+			"leader or could elect one, and names the node that has a better chain. It cannot see machines\n" +
+			"behind a cut network: switch those off first.\n\n" +
+			"The nodes that have answered are invited. They join with an empty data directory, so run\n" +
+			"`baton reinit` on those that have the old data. New machines need `baton member add`. Clients\n" +
+			"wait until three voters have the chain, and `baton status` names the next step.\n\n" +
 			"Blocks that only the lost machines had are lost. start names their heights, and writes that to\n" +
-			"ID.recovery.txt in state_dir. It refuses while the old cluster has a leader, or while a node\n" +
-			"answers that is not in --nodes. It cannot see machines behind a cut network: switch those off\n" +
-			"first.\n\n" +
-			"The new cluster admits only the nodes in --nodes, until `baton member add`. An initial member is\n" +
-			"refused if another initial member or a source has stored that its node key was replaced or\n" +
-			"removed. A revocation that only the lost machines had stored is lost. ID=KEY in --nodes names the\n" +
-			"public node key of an initial member, which `baton key show` prints. Give it for each new machine:\n" +
-			"otherwise only its id is checked.\n\n" +
-			"--restored takes the initial members, the chain, and the old members with their addresses from\n" +
-			"the directory that `baton restore` has written. It refuses while any old node answers.\n\n" +
+			"ID.recovery.txt in state_dir.\n\n" +
+			"--restored takes the chain and the old addresses from the directory that `baton restore` has\n" +
+			"written. It refuses if this node, or one that answers, has the directories of an old cluster.\n\n" +
 			"--from adds the blocks of another source: the data directory of a stopped node or replica, a file\n" +
-			"of `baton block export`, or s3://BUCKET/PREFIX. One initial member is enough for that. " + bucketHelp,
+			"of `baton block export`, or s3://BUCKET/PREFIX. " + bucketHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			files, cfg, err := decision.open(p)
 			if err == nil && genesisHash != "" {
@@ -224,13 +220,10 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 				return err
 			}
 			if restored != "" {
-				plan, err := readRestorePlan(restored)
-				if err != nil {
+				if o.Origin, err = readOrigin(restored); err != nil {
 					return fmt.Errorf("--restored: %w", err)
 				}
-				o.Nodes = plan.Nodes
-				o.Origin = &plan.Origin
-				o.Genesis = plan.Origin.Genesis
+				o.Genesis = o.Origin.Genesis
 				from = append([]string{filepath.Join(restored, restoredChain)}, from...)
 			}
 			for _, name := range from {
@@ -241,7 +234,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 				defer closer.Close() //nolint:errcheck // only read from
 				o.Sources = append(o.Sources, source)
 			}
-			report, err := recovery.Start(cmd.Context(), cfg, o)
+			formation, err := recovery.Start(cmd.Context(), cfg, o)
 			if errors.Is(err, blockstore.ErrInUse) {
 				return fmt.Errorf("%s runs: stop the node first; `%s recover show` shows whether its cluster has a "+
 					"leader", cfg.ID, p.Program)
@@ -250,24 +243,21 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return output.Result(cmd, asJSON, report, "%sThis report is in %s.\nStart this node now. The cluster is "+
-				"formed when all of %s were started after this command.\n", report, cfg.ReportFile(),
-				strings.Join(report.Nodes, ", "))
+			return output.Result(cmd, asJSON, formation, "%sThis report is in %s.\nStart this node now. Then `%s "+
+				"status` names the machines that clients still wait for.\n", formation, cfg.ReportFile(), p.Program)
 		},
 	}
 	decision.add(cmd)
 	bucket.add(cmd, p)
-	cmd.Flags().StringSliceVar(&o.Nodes, "nodes", nil,
-		"all initial members, with this node, as ID or ID=KEY")
-	cmd.Flags().StringVar(&restored, "restored", "", "directory of baton restore, in the place of --nodes")
-	cmd.MarkFlagsOneRequired("nodes", "restored")
-	cmd.MarkFlagsMutuallyExclusive("nodes", "restored")
+	cmd.Flags().StringSliceVar(&o.Lost, "lost", nil, "ids of the members whose machines are lost for good")
+	cmd.Flags().StringVar(&restored, "restored", "", "directory of baton restore")
 	cmd.Flags().StringArrayVar(&from, "from", nil,
 		"data directory, exported file or s3://BUCKET/PREFIX; may be repeated")
 	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
 		"hash of block 0, for a program without the chain's first version")
 	cmd.Flags().BoolVar(&o.Force, "force", false,
-		"ignore addresses at which another program listens, and drop blocks that cannot be reproduced or signed")
+		"ignore addresses at which another program listens and a revocation of this node's key,\n"+
+			"and drop blocks that cannot be reproduced or signed")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
 }

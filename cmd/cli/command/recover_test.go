@@ -27,8 +27,7 @@ func crashedDir(t *testing.T, host string) (conf, data, crashed string) {
 	for range 3 {
 		good(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", strings.Repeat("1", 64), "--amount", "1")
 	}
-	clitest.MustHave(t, refused(t, "recover", "start", "--config", conf, "--nodes", "node1", "--chain-id", "mine"),
-		"stop the node")
+	clitest.MustHave(t, refused(t, "recover", "start", "--config", conf, "--chain-id", "mine"), "stop the node")
 	clitest.MustHave(t, refused(t, "recover", "keep", "--config", conf, "--chain-id", "mine"), "nothing to decide")
 	clitest.MustHave(t, good(t, "recover", "show", "--config", conf), "node1, running", "durable height  3",
 		"led by node1")
@@ -89,15 +88,13 @@ func TestRecoverFromCrashedDir(t *testing.T) {
 	order := func(args ...string) []string {
 		return append([]string{"recover", "start", "--config", conf}, args...)
 	}
-	clitest.MustHave(t, refused(t, order("--nodes", "node1", "--chain-id", "yours")...), `the chain "mine"`)
-	clitest.MustHave(t, refused(t, order("--nodes", "node2", "--chain-id", "mine")...), "node1")
-	clitest.MustHave(t, refused(t, order("--nodes", "node1", "--chain-id", "mine", "--from", conf)...),
-		"does not start until")
+	clitest.MustHave(t, refused(t, order("--chain-id", "yours")...), `the chain "mine"`)
+	clitest.MustHave(t, refused(t, order("--chain-id", "mine")...), "--from")
+	clitest.MustHave(t, refused(t, order("--chain-id", "mine", "--from", conf)...), "does not start until")
 	clitest.MustHave(t, refused(t, "run", "--config", conf, "--no-supervise"), "run it again")
-	var report recovery.Report
-	clitest.ReadJSON(t, good(t, order("--nodes", "node1", "--chain-id", "mine", "--from", crashed, "--json")...),
-		&report)
-	if report.Final.Height != 2 || report.Tip.Height != 3 || report.LostFrom != 3 {
+	var report recovery.Formation
+	clitest.ReadJSON(t, good(t, order("--chain-id", "mine", "--from", crashed, "--json")...), &report)
+	if report.Final.Height != 2 || report.Tip.Height != 3 {
 		t.Errorf("%+v", report)
 	}
 
@@ -117,7 +114,13 @@ func TestRecoverFromCrashedDir(t *testing.T) {
 
 // Files that root writes for a node belong to the owner of the directory above them. Other users own them anyway.
 func TestRecoverKeepsTheOwner(t *testing.T) {
-	_, conf := cluster(t, "--nodes", "1", "--chain-id", "mine")
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	conf, data, crashed := crashedDir(t, ownHost())
+	if err := os.RemoveAll(data); err != nil {
+		t.Fatal(err)
+	}
 	home, user := filepath.Dir(conf), os.Geteuid()
 	if user == 0 {
 		user = 12345
@@ -125,7 +128,7 @@ func TestRecoverKeepsTheOwner(t *testing.T) {
 	if err := os.Chown(home, user, -1); err != nil {
 		t.Fatal(err)
 	}
-	good(t, "recover", "start", "--config", conf, "--nodes", "node1", "--chain-id", "mine")
+	good(t, "recover", "start", "--config", conf, "--chain-id", "mine", "--from", crashed)
 	for _, name := range []string{"data", "node1.recovery.txt"} {
 		err := filepath.Walk(filepath.Join(home, name), func(path string, info fs.FileInfo, err error) error {
 			if err == nil && int(info.Sys().(*syscall.Stat_t).Uid) != user {

@@ -35,23 +35,19 @@ import (
 
 // The directory that `restore` writes for `recover start --restored`, and its files.
 const (
-	restoredDir   = "restored"
-	restoredPlan  = "plan.json"
-	restoredChain = "chain.export"
+	restoredDir    = "restored"
+	restoredOrigin = "origin.json"
+	restoredChain  = "chain.export"
 )
 
-// restorePlan is the content of restoredPlan.
-type restorePlan struct {
-	Nodes  []string        `json:"nodes"` // ID=KEY
-	Origin recovery.Origin `json:"origin"`
-}
-
-func readRestorePlan(dir string) (plan restorePlan, err error) {
-	data, err := os.ReadFile(filepath.Join(dir, restoredPlan))
-	if err == nil {
-		err = json.Unmarshal(data, &plan)
+// readOrigin reads the file restoredOrigin of a directory.
+func readOrigin(dir string) (*recovery.Origin, error) {
+	data, err := os.ReadFile(filepath.Join(dir, restoredOrigin))
+	if err != nil {
+		return nil, err
 	}
-	return plan, err
+	var origin recovery.Origin
+	return &origin, json.Unmarshal(data, &origin)
 }
 
 // archiveFlags select an archive of `backup`.
@@ -247,7 +243,7 @@ func newRestoreCmd(p *Program) *cobra.Command {
 		Short: "Write the files of new machines after all old ones are lost",
 		Long: "restore verifies an archive of `baton backup`. It writes DIR/nodeI, the config directory of each\n" +
 			"host, with new node keys and a new gossip key, and DIR/restored with the chain. These files alone\n" +
-			"form no cluster: run `baton recover start --restored` on each machine, as BACKUP.md shows.\n\n" +
+			"form no cluster: run `baton recover start --restored` on one machine, as BACKUP.md shows.\n\n" +
 			"Both commands refuse while an old node answers. They cannot see machines behind a cut network:\n" +
 			"switch those off first. All that happened after the backup is lost.\n\n" + archiveHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -305,7 +301,7 @@ type restoreResult struct {
 	*config.Restored
 }
 
-// write fills the directory out. The plan comes last, so an interrupted run leaves nothing to recover from.
+// write fills the directory out. The origin comes last, so an interrupted run leaves nothing to recover from.
 func (f *restoreFlags) write(ctx context.Context, a *openedArchive) (res restoreResult, err error) {
 	if res.Restored, err = f.program.Restore(&a.Bundle, f.hosts, f.out); err != nil {
 		return res, err
@@ -323,11 +319,7 @@ func (f *restoreFlags) write(ctx context.Context, a *openedArchive) (res restore
 	if err := errors.Join(err, file.Close()); err != nil {
 		return res, err
 	}
-	plan := restorePlan{Origin: a.Origin}
-	for _, x := range res.Peers {
-		plan.Nodes = append(plan.Nodes, x.ID+"="+x.PublicKey)
-	}
-	return res, writeJSONFile(filepath.Join(dir, restoredPlan), plan)
+	return res, writeJSONFile(filepath.Join(dir, restoredOrigin), a.Origin)
 }
 
 func (f *restoreFlags) text(res restoreResult) string {
@@ -340,12 +332,18 @@ func (f *restoreFlags) text(res restoreResult) string {
 	}
 	fmt.Fprintf(&b, "A rotation of the processor key after the backup needs the root key: clients refuse the new "+
 		"cluster\nuntil the root key has replaced its processor key (KEYS.md).\n%s\n"+
-		"Install the package on the new machines, and copy their files:\n", output.Lines("Note: ", res.Notes))
+		"Install the package on the new machines, and copy their files. On an old machine, first move its\n"+
+		"config, data_dir and state_dir away: the copy would destroy its keys.\n", output.Lines("Note: ", res.Notes))
 	for i, host := range f.hosts {
-		fmt.Fprintf(&b, "  scp -pr %s/. root@%s:%s/ && scp -pr %s root@%[2]s:\n", filepath.Join(f.out, res.Peers[i].ID),
-			host, p.ConfigDir(), filepath.Join(f.out, restoredDir))
+		fmt.Fprintf(&b, "  ssh root@%s test ! -e %s/config.json && scp -pr %s/. root@%[1]s:%[2]s/\n", host,
+			p.ConfigDir(), filepath.Join(f.out, res.Peers[i].ID))
 	}
-	fmt.Fprintf(&b, "Then run on each of them:\n  %s recover start --chain-id %s --restored %s &&\n"+
-		"    systemctl enable --now %[1]s %[1]s-backup.timer && rm -r %[3]s\n", p.Name, v.ChainID, restoredDir)
+	start := fmt.Sprintf("systemctl enable --now %s %[1]s-backup.timer", p.Name)
+	fmt.Fprintf(&b, "  scp -pr %s root@%s:\n", filepath.Join(f.out, restoredDir), f.hosts[0])
+	if len(f.hosts) > 1 {
+		fmt.Fprintf(&b, "Start the nodes on %s:\n  %s\n", strings.Join(f.hosts[1:], ", "), start)
+	}
+	fmt.Fprintf(&b, "Then run on %s:\n  %s recover start --chain-id %s --restored %s &&\n    %s && rm -r %[4]s\n",
+		f.hosts[0], p.Name, v.ChainID, restoredDir, start)
 	return b.String()
 }

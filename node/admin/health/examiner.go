@@ -42,6 +42,8 @@ type Facts struct {
 	// InitialMembers are the ids of the nodes that form the cluster. NoBootstrap is why this node forms none, or "".
 	InitialMembers []string
 	NoBootstrap    string
+	// AwaitedVoters is the number of voters for which a recovered cluster waits, or 0.
+	AwaitedVoters int
 	// Stranger names a node with a leader that is not in the config, and RemovedBy a node that has removed this one.
 	Stranger, RemovedBy string
 	Links               map[string]Link // by id
@@ -105,6 +107,9 @@ func (e *Examiner) Examine(f *Facts, now time.Time) []api.Problem {
 			"scheduled messages %s are due without a pause: one schedules itself at once, or very many were due",
 			f.Backlog))
 	}
+	if f.AwaitedVoters > 0 {
+		problems = append(problems, recovering(f.Cluster, f.AwaitedVoters))
+	}
 	if p, waits := e.wait(f, now); waits {
 		problems = append(problems, p)
 	}
@@ -157,6 +162,30 @@ func OtherProgram(c *api.Cluster, own map[string]string) []api.Problem {
 	return nil
 }
 
+// recovering returns the problem of a recovered cluster that waits for a number of voters (PROTOCOL K5). It names the
+// machines that are missing, and the command for each of them.
+func recovering(c *api.Cluster, wanted int) api.Problem {
+	learners := those(c, func(m api.ClusterMember) bool { return !m.Voter })
+	p := NewProblem(api.ReasonRecovering, "clients wait until %d voters have the chain, and it is on %d", wanted,
+		CountVoters(c).All)
+	var steps []string
+	if len(learners) > 0 {
+		p.Text += ". Fetching it: " + names(learners)
+		steps = append(steps, "Keep the learners running.")
+	}
+	if len(c.Invited) > 0 {
+		p.Text += ". Not joined yet: " + strings.Join(c.Invited, ", ")
+		steps = append(steps, "Start the invited nodes; on one that still has its old data, stop it and run "+
+			"`baton reinit` first.")
+	}
+	if lacking := wanted - len(c.Members) - len(c.Invited); lacking > 0 {
+		p.Text += fmt.Sprintf(". New machines needed: %d", lacking)
+		steps = append(steps, "Add each new machine with `baton member add --id ID --host HOST --out DIR`.")
+	}
+	p.Next = strings.Join(append(steps, "See RECOVERY.md."), " ")
+	return p
+}
+
 // those returns the other members for which a condition holds.
 func those(c *api.Cluster, holds func(api.ClusterMember) bool) []api.ClusterMember {
 	return slices.DeleteFunc(slices.Clone(c.Members), func(m api.ClusterMember) bool {
@@ -207,7 +236,7 @@ func noCluster(f *Facts) api.Problem {
 	switch {
 	case lost:
 		p.Next = "Start the nodes that still have their data. If the majority is lost for good, or after a " +
-			"restore: stop this node, and run `baton recover start`."
+			"restore: leave this node running, and run `baton recover start` where the chain is (RECOVERY.md)."
 	case !permitted:
 		p.Next = "For a new chain start all nodes; if they still wait, run `baton bootstrap` on one machine. " +
 			"Never do that for a chain that has run before: mount its data and restart, or if all disks are lost run " +

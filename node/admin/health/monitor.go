@@ -45,6 +45,7 @@ var kinds = []kind{
 		api.ReasonNoMajority, true, 0,
 		"Start the silent machines, or fix the network. If their disks are lost: `baton recover`.",
 	},
+	{api.ReasonRecovering, false, 0, "Add machines with `baton member add`, see RECOVERY.md."},
 	{api.ReasonCutOff, true, patience, "Check the processors, and the network to them."},
 	{
 		api.ReasonLargePackets, true, 0,

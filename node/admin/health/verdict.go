@@ -157,6 +157,7 @@ func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem,
 		api.ReasonCutOff:    "CUT OFF",
 		api.ReasonNoCluster: "NO CLUSTER", api.ReasonDiskFull: "NO SPACE", api.ReasonCodeMissing: "NO CODE",
 		api.ReasonNoCommit: "STALLED", api.ReasonStalled: "STALLED", api.ReasonLargePackets: "STALLED",
+		api.ReasonRecovering: "RECOVERING",
 	}
 	if p, found = Find(c.Problems, api.ReasonFrozen, api.ReasonRemoved, api.ReasonReplaced, api.ReasonCutOff); found {
 		return heads[p.Reason], p, true
@@ -178,7 +179,8 @@ func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem,
 	}
 	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == c.Leader && Fresh(m) })
 	if i >= 0 {
-		if p, found = Find(c.Members[i].Problems, api.ReasonDiskFull, api.ReasonCodeMissing); found {
+		p, found = Find(c.Members[i].Problems, api.ReasonRecovering, api.ReasonDiskFull, api.ReasonCodeMissing)
+		if found {
 			return heads[p.Reason], about(c.Members[i], p), true
 		}
 	}

@@ -94,6 +94,9 @@ var errPaused = errors.New("no node can join during the pause")
 
 // mayBeginAgain returns nil if a member may lose its data directory, and can join again with an empty one.
 func mayBeginAgain(c *api.Cluster, id string) error {
+	if c.Leader != "" && slices.Contains(c.Invited, id) {
+		return nil // it has promised nothing to this cluster: a recovery has invited it with the data of the old one
+	}
 	if err := health.MayStop(c, id); err != nil {
 		return err
 	}

@@ -16,9 +16,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -45,18 +45,16 @@ type Member interface {
 // Agent owns the [State] of an open data directory, and exchanges statuses with other nodes. It is safe for concurrent
 // use.
 type Agent struct {
-	cfg     Config
-	store   *blockstore.Store
-	member  Member // nil in a Standby
-	client  *client
-	changed chan struct{}           // holds one element after a change of state
-	stored  atomic.Pointer[keyList] // see keys
+	cfg      Config
+	store    *blockstore.Store
+	member   Member // nil in a Standby
+	client   *client
+	changed  chan struct{}           // holds one element after a change of state
+	stored   atomic.Pointer[keyList] // see keys
+	recorded cluster.StoredPeers     // the file in state_dir, which outlasts the loss of the data directory
 
 	mu        sync.Mutex
 	state     State
-	waiting   string              // what an initial member waits for
-	logged    time.Time           // when waiting was logged last
-	ready     bool                // see Status.Ready
 	sightings map[string]sighting // by peer address
 	unproven  sighting            // the newest node of another cluster that has proved nothing
 	asking    map[string]bool     // addresses with a running request
@@ -75,6 +73,9 @@ func NewAgent(cfg Config, store *blockstore.Store, member Member) (*Agent, error
 	if err != nil {
 		return nil, err
 	}
+	if a.state.Intent != nil {
+		return nil, fmt.Errorf("data directory %s: %s", cfg.DataDir, a.state.idle())
+	}
 	a.member = member
 	return a, a.standby()
 }
@@ -85,6 +86,9 @@ func newAgent(cfg Config, store *blockstore.Store) (a *Agent, err error) {
 		sightings: map[string]sighting{}, asking: map[string]bool{}, informed: map[string]string{},
 	}
 	if a.state, err = decodeState(store.Recovery()); err != nil {
+		return nil, err
+	}
+	if a.recorded, err = cfg.peersFile().Read(); err != nil {
 		return nil, err
 	}
 	a.client = newClient(&cfg)
@@ -110,6 +114,8 @@ func (a *Agent) Status() (*NodeStatus, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.Members = newestKeys(a.recorded, s.Members)
+	s.Addresses = union(s.Addresses, peerAddrs(s.Members))
 	a.cfg.describe(s)
 	if s.Standby = a.member == nil; !s.Standby {
 		s.Leader = a.member.Status().Leader
@@ -124,10 +130,6 @@ func (a *Agent) Status() (*NodeStatus, error) {
 	s.Waiting = s.idle()
 	s.Time = time.Now().Unix()
 	s.Addresses = union(s.Addresses, slices.Collect(maps.Keys(a.sightings)))
-	if s.Intent != nil && a.waiting != "" {
-		s.Waiting = a.waiting
-		s.Ready = a.ready
-	}
 	return s, nil
 }
 
@@ -150,7 +152,8 @@ func (a *Agent) RemovedBy() *Node {
 	defer a.mu.Unlock()
 	for _, addr := range slices.Sorted(maps.Keys(a.sightings)) {
 		s := a.sightings[addr]
-		if s.Leader != "" && slices.Contains(s.Removed, a.cfg.ID) && time.Since(s.at) < sightingLasts {
+		own, _ := s.Members.Find(a.cfg.ID)
+		if s.Leader != "" && own.Removed && time.Since(s.at) < sightingLasts {
 			return &s.Node
 		}
 	}
@@ -176,7 +179,7 @@ func (a *Agent) ServeConn(ctx context.Context, raw net.Conn, secret block.Key) {
 		from = io.LimitReader(raw, maxBriefBytes) // within the deadline of the handshake
 	}
 	var q request
-	if _, err := readMessage(from, &q); err != nil {
+	if err := readMessage(from, &q); err != nil {
 		return
 	}
 	if !proven {
@@ -193,12 +196,7 @@ func (a *Agent) ServeConn(ctx context.Context, raw net.Conn, secret block.Key) {
 	case !proven:
 		reply = answer{Error: errNoKey.Error(), Status: reply.Status.brief()}
 	}
-	if writeMessage(conn, reply) != nil || err != nil || q.Op != opExport {
-		return
-	}
-	if _, err := archive.Export(ctx, conn, a.store, a.cfg.local(a.store).signers(), q.Range); err != nil {
-		a.cfg.Logger.Error().Err(err).Msg("recovery: cannot send the chain to another initial member")
-	}
+	_ = writeMessage(conn, reply) // the other side reports a missing answer
 }
 
 func (a *Agent) answer(ctx context.Context, q request) (reply answer, err error) {
@@ -214,7 +212,6 @@ func (a *Agent) answer(ctx context.Context, q request) (reply answer, err error)
 			reply.Blocks = append(reply.Blocks, b.Encode())
 		}
 		return reply, err
-	case opExport:
 	case opKeep:
 		if subtle.ConstantTimeCompare(q.Proof, a.cfg.keepProof()) != 1 {
 			return reply, errors.New("only a command with this node's own key can keep its cluster")
@@ -226,8 +223,8 @@ func (a *Agent) answer(ctx context.Context, q request) (reply answer, err error)
 	return reply, err
 }
 
-// inCluster reports whether the directory belongs to a cluster. An initial member has left its old one.
-func (s *NodeStatus) inCluster() bool { return !s.Cluster.IsZero() && s.Intent == nil }
+// inCluster reports whether the directory belongs to a cluster.
+func (s *NodeStatus) inCluster() bool { return !s.Cluster.IsZero() }
 
 // save queues the state for the disk, and wakes watch. A halt does not wait for the disk. The caller holds mu.
 func (a *Agent) save() {

@@ -3,23 +3,23 @@
 //
 // # Promise
 //
-//   - The new cluster has every final block that an initial member or one of the given sources has. Above those it has
-//     the blocks that an election among the initial members would choose.
-//   - No initial member votes before all initial members have the same chain on disk.
+//   - One node, the first member, forms the new cluster. The others join it as new members do.
+//   - The new cluster has every final block that this node, a node that answers, or one of the given sources has. Above
+//     those it has the blocks that an election among them would choose.
 //   - A node that has learned of a second cluster of its chain signs nothing, unless its own cluster is the chosen one.
 //   - The operator of a cluster can end each of its halts, whatever other nodes have sent.
 //
 // # The states of a data directory
 //
-//	          Start                 all initial members have the best chain
-//	any ───────────────> ordered ─────────────────────────────────────> member <─────┐
-//	                    (Standby)                                   (Agent.Watch)    │ Keep
-//	                                                  another cluster │              │
-//	                                                                  └─────────> halted
-//	                                                                             (Standby)
+//	        Start                    last write of Start
+//	any ─────────────> intent ─────────────────────────────> member <─────┐
+//	                  (no node)                          (Agent.Watch)    │ Keep
+//	                                       another cluster │              │
+//	                                                       └─────────> halted
+//	                                                                  (Standby)
 //
-// No node runs on a directory that has an intent or is halted. [Standby] runs in its place: it has no election and no
-// signer.
+// No node runs on a directory that has an intent or is halted. [Standby] runs in the place of a halted one: it has no
+// election and no signer.
 //
 // # Statuses
 //
@@ -30,7 +30,7 @@
 //
 // # Durable data
 //
-// [State] is one record of the block store. An initial member writes it together with the hard state of the new
+// [State] is one record of the block store. The first member writes it together with the hard state of the new
 // cluster.
 //
 // # Limits

@@ -19,13 +19,12 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
-// A connection carries one request and one answer, each a JSON object. An archive follows the answer to opExport.
+// A connection carries one request and one answer, each a JSON object.
 const (
 	protocolName = "baton-recovery/1"
 
 	opStatus = "survey" // exchange statuses; a command sends none
 	opBlocks = "blocks" // stored blocks of a range, final or not
-	opExport = "export" // an archive of a range
 	opKeep   = "keep"   // see Keep
 
 	maxMessageBytes = 64 << 20
@@ -74,11 +73,8 @@ func writeMessage(w io.Writer, message any) error {
 	return err
 }
 
-// readMessage decodes a message, and returns a reader of the bytes after it.
-func readMessage(r io.Reader, message any) (rest io.Reader, err error) {
-	d := json.NewDecoder(io.LimitReader(r, maxMessageBytes))
-	err = d.Decode(message)
-	return io.MultiReader(d.Buffered(), r), err
+func readMessage(r io.Reader, message any) error {
+	return json.NewDecoder(io.LimitReader(r, maxMessageBytes)).Decode(message)
 }
 
 // client sends requests to other processors of the chain.
@@ -102,9 +98,8 @@ func (c *client) proves(secret block.Key) bool {
 	return secret != block.Key{} && !c.keys.Revoked(secret)
 }
 
-// call sends a request. It passes the archive after the answer to im, if that is not nil. With errNoKey the answer
-// may have a brief status.
-func (c *client) call(ctx context.Context, addr string, q request, im *archive.Importer) (a answer, err error) {
+// call sends a request. With errNoKey the answer may have a brief status.
+func (c *client) call(ctx context.Context, addr string, q request) (a answer, err error) {
 	dialling, cancel := context.WithTimeout(ctx, dialTimeout)
 	raw, err := c.net.DialContext(dialling, "tcp", addr)
 	cancel()
@@ -125,9 +120,8 @@ func (c *client) call(ctx context.Context, addr string, q request, im *archive.I
 	if err == nil {
 		err = writeMessage(conn, q)
 	}
-	var rest io.Reader
 	if err == nil {
-		rest, err = readMessage(conn, &a)
+		err = readMessage(conn, &a)
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -141,8 +135,6 @@ func (c *client) call(ctx context.Context, addr string, q request, im *archive.I
 		return a, errNoKey
 	case a.Error != "":
 		return answer{}, errors.New(a.Error)
-	case im != nil:
-		return a, im.Read(ctx, bufio.NewReader(rest))
 	}
 	return a, nil
 }
@@ -151,7 +143,7 @@ func (c *client) call(ctx context.Context, addr string, q request, im *archive.I
 func (c *client) exchange(ctx context.Context, addr string, own *NodeStatus) Reply {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	a, err := c.call(ctx, addr, request{Op: opStatus, Status: own}, nil)
+	a, err := c.call(ctx, addr, request{Op: opStatus, Status: own})
 	r := Reply{Addr: addr, Listens: !errors.Is(err, errUnreachable)}
 	switch {
 	case err != nil:
@@ -180,12 +172,8 @@ type Reply struct {
 // heard returns the whole or the brief status, nil if there is neither.
 func (r *Reply) heard() *NodeStatus { return cmp.Or(r.Status, r.brief) }
 
-// askAll asks all addresses that own knows, and those that the answers name. With introduce it sends own to them.
-func (c *client) askAll(ctx context.Context, own *NodeStatus, introduce bool) (all []Reply) {
-	var sent *NodeStatus
-	if introduce {
-		sent = own
-	}
+// askAll asks all addresses that own knows, and those that the answers name. It changes nothing on those nodes.
+func (c *client) askAll(ctx context.Context, own *NodeStatus) (all []Reply) {
 	asked := []string{own.PeerAddr}
 	for known := own.Addresses; ; {
 		next := slices.DeleteFunc(union(known), func(addr string) bool { return slices.Contains(asked, addr) })
@@ -195,7 +183,7 @@ func (c *client) askAll(ctx context.Context, own *NodeStatus, introduce bool) (a
 		replies := make([]Reply, len(next))
 		var requests sync.WaitGroup
 		for i, addr := range next {
-			requests.Go(func() { replies[i] = c.exchange(ctx, addr, sent) })
+			requests.Go(func() { replies[i] = c.exchange(ctx, addr, nil) })
 		}
 		requests.Wait()
 		for _, r := range replies {
@@ -212,8 +200,6 @@ func (c *client) askAll(ctx context.Context, own *NodeStatus, introduce bool) (a
 type chainSource interface {
 	// blocks is readBlocks.
 	blocks(ctx context.Context, from, to block.Height) ([]*block.Block, error)
-	// export passes an archive of a range to im.
-	export(ctx context.Context, r archive.Range, im *archive.Importer) error
 }
 
 // remote is the node at an address.
@@ -223,7 +209,7 @@ type remote struct {
 }
 
 func (r remote) blocks(ctx context.Context, from, to block.Height) ([]*block.Block, error) {
-	a, err := r.client.call(ctx, r.addr, request{Op: opBlocks, Range: archive.Range{From: from, To: to}}, nil)
+	a, err := r.client.call(ctx, r.addr, request{Op: opBlocks, Range: archive.Range{From: from, To: to}})
 	if err != nil {
 		return nil, err
 	}
@@ -234,11 +220,6 @@ func (r remote) blocks(ctx context.Context, from, to block.Height) ([]*block.Blo
 		}
 	}
 	return blocks, nil
-}
-
-func (r remote) export(ctx context.Context, of archive.Range, im *archive.Importer) error {
-	_, err := r.client.call(ctx, r.addr, request{Op: opExport, Range: of}, im)
-	return err
 }
 
 // local is a directory of this machine.
@@ -259,6 +240,7 @@ func (l local) blocks(_ context.Context, from, to block.Height) ([]*block.Block,
 	return readBlocks(l.directory, from, to)
 }
 
+// export passes an archive of a range to im.
 func (l local) export(ctx context.Context, of archive.Range, im *archive.Importer) error {
 	r, err := archive.Pipe(l.directory, l.signers())(ctx, of)
 	if err != nil {

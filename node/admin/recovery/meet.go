@@ -85,21 +85,23 @@ func (a *Agent) holds(own *NodeStatus, r Ref) bool {
 	return err == nil && hash == r.Hash
 }
 
-// weigh returns the finding about a cluster from the statuses of some of its nodes, at least one. It counts the voters
-// of the newest configuration by their incarnations, as an election does.
+// weigh returns the finding about a cluster from the statuses of some of its nodes, at least one.
 func weigh(nodes []*NodeStatus, holds func(Ref) bool) finding {
-	newest := slices.MaxFunc(nodes, func(a, b *NodeStatus) int { return a.Seats.Version.Compare(b.Seats.Version) })
-	majority := func(counts func(*NodeStatus) bool) bool {
-		missing := slices.DeleteFunc(slices.Clone(newest.Seats.Voters), func(voter core.Inc) bool {
-			return slices.ContainsFunc(nodes, func(s *NodeStatus) bool { return s.Seats.Own == voter && counts(s) })
-		})
-		return 2*len(missing) < len(newest.Seats.Voters)
-	}
 	// A damaged directory may have acknowledged blocks that it does not show.
 	if slices.ContainsFunc(nodes, func(s *NodeStatus) bool { return len(s.Problems) > 0 || !holds(s.Position.Tip) }) {
-		return finding{rival: majority(func(*NodeStatus) bool { return true })}
+		return finding{rival: majority(nodes, func(*NodeStatus) bool { return true })}
 	}
-	return finding{ended: majority(func(s *NodeStatus) bool { return s.Standby && s.idle() != "" })}
+	return finding{ended: majority(nodes, func(s *NodeStatus) bool { return s.Standby && s.idle() != "" })}
+}
+
+// majority reports whether a condition holds for most voters of a cluster, given the statuses of some of its nodes, at
+// least one. It counts the voters of the newest configuration by their incarnations, as an election does.
+func majority(nodes []*NodeStatus, counts func(*NodeStatus) bool) bool {
+	newest := slices.MaxFunc(nodes, func(a, b *NodeStatus) int { return a.Seats.Version.Compare(b.Seats.Version) })
+	missing := slices.DeleteFunc(slices.Clone(newest.Seats.Voters), func(voter core.Inc) bool {
+		return slices.ContainsFunc(nodes, func(s *NodeStatus) bool { return s.Seats.Own == voter && counts(s) })
+	})
+	return 2*len(missing) < len(newest.Seats.Voters)
 }
 
 // keep decides all disputes for this node's cluster, and returns when that is durable. It asks the other nodes first,
@@ -109,7 +111,7 @@ func (a *Agent) keep(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	replies := a.client.askAll(ctx, own, false)
+	replies := a.client.askAll(ctx, own)
 	a.mu.Lock()
 	meetAll := func() {
 		for _, r := range replies {

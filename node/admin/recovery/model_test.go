@@ -358,7 +358,7 @@ func TestOnlyHaltedVotersEndACluster(t *testing.T) {
 
 func FuzzDecodeState(f *testing.F) {
 	f.Add((&State{
-		Intent: &Intent{Nodes: []string{"a"}}, Formation: &Formation{Term: 2},
+		Intent: &Intent{Addresses: []string{"a"}}, Formation: &Formation{Term: 2},
 		Disputes: []Dispute{{}},
 	}).encode())
 	f.Fuzz(func(t *testing.T, raw []byte) {

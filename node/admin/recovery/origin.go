@@ -8,8 +8,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cluster"
 )
 
-// Origin describes the cluster that has made a backup. In a recovery it takes the place of that cluster's directories
-// (PROTOCOL F6).
+// Origin describes the cluster that has made a backup. A recovery from that backup asks its addresses (PROTOCOL F6).
 type Origin struct {
 	Genesis block.Hash `json:"genesis"`
 	Cluster block.Hash `json:"cluster"`
@@ -20,29 +19,12 @@ type Origin struct {
 }
 
 // AskOrigin returns the origin for a backup of the running node.
-func AskOrigin(ctx context.Context, cfg Config) (o Origin, err error) {
+func AskOrigin(ctx context.Context, cfg Config) (Origin, error) {
 	r := newClient(&cfg).exchange(ctx, cfg.Peer.Listen, nil)
 	if r.Status == nil {
-		return o, fmt.Errorf("%s at %s: %s", cfg.ID, r.Addr, r.Error)
+		return Origin{}, fmt.Errorf("%s at %s: %s", cfg.ID, r.Addr, r.Error)
 	}
-	o = Origin{Genesis: r.Status.Genesis, Cluster: r.Status.Cluster, Addresses: r.Status.Addresses}
-	o.Members, err = cfg.peersFile().Read()
-	for _, x := range o.Members.Peers {
-		if !x.Removed {
-			o.Addresses = union(o.Addresses, []string{x.Peer})
-		}
-	}
-	return o, err
-}
-
-// refuseOldNodes returns ErrRefused if a node answers without one of the new node keys. Its id may be that of a new
-// node, and its disk may have more blocks than the backup.
-func refuseOldNodes(keys map[string]block.Key, replies []Reply) error {
-	for _, r := range replies {
-		if s := r.Status; s != nil && keys[s.ID] != block.Key(s.Key) {
-			return fmt.Errorf("%w: the old node %s answers at %s, with blocks up to %d: recover from its disk, see "+
-				"RECOVERY.md, or stop it for good", ErrRefused, s.ID, r.Addr, s.Position.Tip.Height)
-		}
-	}
-	return nil
+	members, err := cfg.peersFile().Read() // it has the addresses at which the members were reached last
+	addresses := union(r.Status.Addresses, peerAddrs(members))
+	return Origin{Genesis: r.Status.Genesis, Cluster: r.Status.Cluster, Members: members, Addresses: addresses}, err
 }

@@ -95,7 +95,7 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 		}
 	}
 	o := NewOverview(own, running)
-	o.Others = append(o.Others, c.askAll(ctx, own, false)...)
+	o.Others = append(o.Others, c.askAll(ctx, own)...)
 	return o, o.compare(ctx, c, blocks)
 }
 
@@ -198,7 +198,7 @@ func (b *Branch) list(ctx context.Context, s *NodeStatus, from chainSource, abov
 // It passes the decision on to all others. If the other cluster runs and was kept too, both halt, and Keep returns an
 // error.
 func Keep(ctx context.Context, cfg Config) error {
-	_, err := newClient(&cfg).call(ctx, cfg.Peer.Listen, request{Op: opKeep, Proof: cfg.keepProof()}, nil)
+	_, err := newClient(&cfg).call(ctx, cfg.Peer.Listen, request{Op: opKeep, Proof: cfg.keepProof()})
 	if errors.Is(err, errUnreachable) {
 		return fmt.Errorf("%s: %w; start the node first", cfg.ID, err)
 	}

@@ -1,123 +1,46 @@
 package recovery
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/admin/archive"
-	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
-// ErrRefused is returned by Start when the old cluster may still be alive, or has revoked the key of this node. The
-// directory is unchanged.
+// ErrRefused is returned by Start when the old cluster may still be alive, or when this node must not form the new
+// one. The directory is unchanged.
 var ErrRefused = errors.New("recovery refused")
 
 // Options are an operator's choices for [Start].
 type Options struct {
-	// Nodes are the ids of all initial members, this node included. ID=KEY also names the public node key, in hex.
-	Nodes []string
+	// Lost are the ids of the members that are gone for good. All others have to answer.
+	Lost []string
 	// Sources are read in their order.
 	Sources []Source
 	// Genesis is the hash of block 0. Only a program without the chain's first version needs it, for an empty
 	// directory.
 	Genesis block.Hash
-	// Origin is set if all initial members are new machines, restored from a backup. Nodes then names all keys.
+	// Origin is set if the files of all machines are new, restored from a backup.
 	Origin *Origin
-	// Force ignores addresses that accept a connection and give no status, and drops durable blocks above the commit
-	// that this program cannot reproduce, or this node cannot sign.
+	// Force ignores addresses that accept a connection and give no status, and a revocation of this node's key. It drops
+	// durable blocks above the commit that this program cannot reproduce, or this node cannot sign.
 	Force bool
 }
 
-// Source is a copy of the chain beside the directories of the initial members. It has a name and one of the other
-// fields.
-type Source struct {
-	Name      string
-	Directory *blockstore.Reader
-	Archive   io.Reader
-	Objects   archive.Objects
-}
-
-// Report is the result of [Start]. The initial members that have not answered can only make the loss smaller.
-type Report struct {
-	ID      string   `json:"id"`
-	ChainID string   `json:"chain_id"`
-	Nodes   []string `json:"nodes"`
-	// Final and Tip are those of the best chain so far, as in [Formation].
-	Final Ref `json:"final"`
-	Tip   Ref `json:"tip"`
-	// LostFrom is the lowest height that may be lost.
-	LostFrom block.Height `json:"possibly_lost_from"`
-	// Silent are the addresses that have not answered.
-	Silent []string `json:"silent"`
-	// ConfigVersion is that of the newest configuration that is left, 0 if there is none. Later revocations of node
-	// keys are lost.
-	ConfigVersion uint64 `json:"config_version"`
-	// UnknownKeys are the initial members whose node keys this node takes on trust.
-	UnknownKeys []string `json:"unknown_keys"`
-	// Overridden are the initial members whose named key is not the one that the old cluster has left them with.
-	Overridden []string `json:"overridden_keys,omitempty"`
-	// Restored is set after a restore. All node keys are new then, so no revocation is lost.
-	Restored bool `json:"restored,omitempty"`
-}
-
-// String returns the report in several lines.
-func (r *Report) String() string {
-	if r.Restored {
-		return fmt.Sprintf("%s has read the backup of chain %s. No old node answers.\n%s", r.ID, r.ChainID,
-			lossText(r.Final, r.Tip))
-	}
-	text := fmt.Sprintf("%s is ready to recover chain %s with %s.\n", r.ID, r.ChainID,
-		strings.Join(r.Nodes, ", "))
-	if len(r.Silent) > 0 {
-		text += fmt.Sprintf("No answer from %s.\n", strings.Join(r.Silent, ", "))
-	}
-	if len(r.UnknownKeys) > 0 {
-		text += fmt.Sprintf("This node does not know the node key of %s: a config file may be older than a "+
-			"revocation.\nA thief with an old processor key could take that place.\nUnless the peer port is closed to "+
-			"all others, repeat the command with --nodes ID=KEY,...\n",
-			strings.Join(r.UnknownKeys, ", "))
-	}
-	if len(r.Overridden) > 0 {
-		text += fmt.Sprintf("WARNING: the old cluster has another node key for %s than --nodes, or has removed the "+
-			"node.\nIf the named key is the older one, this undoes its revocation.\n", strings.Join(r.Overridden, ", "))
-	}
-	if len(r.Nodes) > 1 && r.Tip.Height == 0 {
-		return text + "This node has no blocks. It fetches the best chain of the other initial members, and their " +
-			"reports name the loss.\n" + revocationText(r.ConfigVersion)
-	}
-	if len(r.Nodes) > 1 {
-		text += "This is the worst case so far. The other initial members may have more, and the " +
-			"formation corrects it:\n"
-	}
-	return text + lossText(r.Final, r.Tip) + revocationText(r.ConfigVersion)
-}
-
-// Start orders a stopped node to form a new cluster with others, and reads the sources into its directory. From then
-// on the directory has no part in its old cluster. The formation happens in [Standby]. Start may be repeated, and must
-// be after an error in a source. It returns [ErrRefused] and [blockstore.ErrInUse], among other errors.
-func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
-	nodes, keys, err := parseInitialMembers(o.Nodes)
-	if err != nil {
-		return nil, err
-	}
-	if !slices.Contains(nodes, cfg.ID) || nodes[0] == "" || len(nodes) > core.MaxMembers {
-		return nil, fmt.Errorf("the initial members are %q: want up to %d ids, with this node's own, %s",
-			strings.Join(o.Nodes, ","), core.MaxMembers, cfg.ID)
-	}
+// Start makes a stopped node the only voter of a new cluster, after it has read the sources into its directory. The
+// other nodes then join as on any other day. Start may be repeated, and must be after an error in a source. It returns
+// [ErrRefused] and [blockstore.ErrInUse], among other errors.
+func Start(ctx context.Context, cfg Config, o Options) (_ *Formation, err error) {
 	store, err := cfg.openStore()
 	if err != nil {
 		return nil, cfg.explainDamage(err)
@@ -131,62 +54,62 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
-	origin := cmp.Or(o.Origin, &Origin{})
-	own.Addresses = union(own.Addresses, origin.Addresses)
+	local := []*NodeStatus{own}
+	for _, source := range o.Sources {
+		if source.Directory == nil {
+			continue // an archive has no configuration, and its height is known only after it is read
+		}
+		s, err := statusOf(source.Directory)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", source.Name, err)
+		}
+		local = append(local, s)
+		own.Addresses = union(own.Addresses, s.Addresses)
+	}
+	if o.Origin != nil {
+		own.Addresses = union(own.Addresses, o.Origin.Addresses)
+	}
+
 	replies := a.awaitStepDown(ctx, own)
-	if err := refuseOldNodes(keys, replies); err != nil && o.Origin != nil {
+	if err := errors.Join(ctx.Err(), a.refuseLiving(replies, &o)); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(ctx.Err(), a.refusal(nodes, replies, o.Force)); err != nil {
-		return nil, err
-	}
-	known, err := a.storedKeys(own, o.Sources)
+	others := statusesOf(replies)
+	lists, err := cfg.checkChoice(local, others, &o)
 	if err != nil {
 		return nil, err
 	}
-	order := Intent{
-		Nodes: nodes, Position: own.Position, Keys: keys, Known: newestKeys(known, origin.Members),
-		Addresses: origin.Addresses,
-	}
-	if own.Intent != nil {
-		order.Addresses = union(order.Addresses, own.Intent.Addresses)
-	}
-	newest := cfg.knownKeys(&order, replies)
-	if err := cfg.checkKey(own.Node, &order, newest); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
-	}
-	if err := a.prepare(ctx, own, order, &o); err != nil {
+
+	if err := a.prepare(ctx, Intent{Position: own.Position, Addresses: own.Addresses}, &o); err != nil {
 		return nil, err
 	}
 	if own, err = a.Status(); err != nil {
 		return nil, err
 	}
-	r := &Report{ID: cfg.ID, ChainID: cfg.ChainID, Nodes: nodes, Silent: []string{}, ConfigVersion: newest.Version.Ver}
-	r.Restored = o.Origin != nil
-	r.UnknownKeys = cfg.unknownInitialMembers(&order)
-	for _, id := range nodes {
-		last, stored := newest.Find(id)
-		if o.Origin == nil && stored && keys[id] != (block.Key{}) && keys[id] != last.Key {
-			r.Overridden = append(r.Overridden, id)
-		}
+	if err := cfg.checkPrepared(own, others); err != nil {
+		return nil, err
 	}
-	all := []*NodeStatus{own}
-	for _, reply := range replies {
-		if reply.Status == nil {
-			r.Silent = append(r.Silent, reply.Addr)
-		} else {
-			all = append(all, reply.Status)
-		}
-	}
-	final, chosen := best(all)
-	r.Final = final
-	r.Tip = chosen.Position.Tip
-	r.LostFrom = final.Height + 1
-	return r, cfg.report(r.String())
+	f := &Formation{First: own.Node}
+	f.complete(own, cfg.admit(f, lists, others))
+	return f, a.form(f)
 }
 
-// stepDownTimeouts is the number of election timeouts after which the nodes of a minority name no leader any more.
-const stepDownTimeouts = 8
+// statusesOf returns the whole statuses among some replies.
+func statusesOf(replies []Reply) (all []*NodeStatus) {
+	for _, r := range replies {
+		if r.Status != nil {
+			all = append(all, r.Status)
+		}
+	}
+	return all
+}
+
+const (
+	// stepDownTimeouts is the number of election timeouts after which the nodes of a minority name no leader any more.
+	stepDownTimeouts = 8
+	// askEvery is the pause between two rounds of awaitStepDown.
+	askEvery = 250 * time.Millisecond
+)
 
 // awaitStepDown asks all nodes until none names a leader, or until the leader has outlasted a loss of its majority. The
 // survivors name their leader for a moment after that loss.
@@ -194,265 +117,152 @@ func (a *Agent) awaitStepDown(ctx context.Context, own *NodeStatus) []Reply {
 	end := time.Now().Add(stepDownTimeouts * a.cfg.MinElection)
 	for {
 		late := time.Now().After(end)
-		replies := a.client.askAll(ctx, own, false)
+		replies := a.client.askAll(ctx, own)
 		led := slices.ContainsFunc(replies, func(r Reply) bool { return r.heard() != nil && r.heard().Leader != "" })
-		if late || !led || !wait.Sleep(ctx, formEvery) {
+		if late || !led || !wait.Sleep(ctx, askEvery) {
 			return replies
 		}
 	}
 }
 
-// refusal returns ErrRefused if a reply shows that the old cluster is not gone (PROTOCOL F1).
-func (a *Agent) refusal(initialMembers []string, replies []Reply, force bool) error {
+// refuseLiving returns ErrRefused if the replies show that another cluster may still commit blocks (PROTOCOL F1).
+func (a *Agent) refuseLiving(replies []Reply, o *Options) error {
+	clusters := map[block.Hash][]*NodeStatus{}
 	for _, r := range replies {
 		if s := r.heard(); s != nil && s.Leader != "" && (!s.unproven || a.outranks(s)) {
 			return fmt.Errorf("%w: %.64q at %s belongs to a cluster that has a leader, %.64q; a node with an empty "+
 				"data directory joins that cluster by itself", ErrRefused, s.ID, r.Addr, s.Leader)
 		}
+		if s := r.Status; s != nil {
+			clusters[s.Cluster] = append(clusters[s.Cluster], s)
+		}
 	}
+	// The other nodes keep running. So a majority of them may elect a leader right after it has answered.
+	mayVote := func(s *NodeStatus) bool { return !s.Standby && len(s.Problems) == 0 }
 	for _, r := range replies {
 		switch s := r.Status; {
-		case s != nil && !slices.Contains(initialMembers, s.ID):
-			return fmt.Errorf("%w: %s answers at %s and is not among the initial members: add it to --nodes, "+
-				"or stop it for good", ErrRefused, s.ID, r.Addr)
-		case s == nil && r.Listens && !force:
+		case s != nil && majority(clusters[s.Cluster], mayVote):
+			return fmt.Errorf("%w: %.64q at %s belongs to a cluster with a majority of voters that run, so it can "+
+				"elect a leader without this node: see `status` there", ErrRefused, s.ID, r.Addr)
+		case s != nil || !r.Listens || o.Force:
+		case r.brief == nil:
 			return fmt.Errorf("%w: something listens at %s and does not answer (%s): it may be a paused node; stop "+
 				"it, or use --force if it is no node of this chain", ErrRefused, r.Addr, r.Error)
+		case !slices.Contains(o.Lost, r.brief.ID):
+			return fmt.Errorf("%w: %.64q at %s does not show its chain, because %s; if it has no data, you may "+
+				"name it in --lost instead, and add it afterwards with `member add`",
+				ErrRefused, r.brief.ID, r.Addr, r.Error)
 		}
 	}
 	return nil
 }
 
-// explainDamage replaces the usual advice for a damaged directory, which is `reinit`.
-func (c *Config) explainDamage(err error) error {
-	if damage, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
-		return fmt.Errorf("data directory %s: %w; move the directory away, and name its new place with --from",
-			c.DataDir, damage)
+// checkChoice returns ErrRefused unless this node is the right one to form the cluster. local has its status, and then
+// those of the directories among the sources. The result is that of memberLists.
+func (c *Config) checkChoice(local, others []*NodeStatus, o *Options) ([]cluster.StoredPeers, error) {
+	own := local[0]
+	lists := c.memberLists(local, others)
+	if o.Origin != nil {
+		if err := refuseOldDisks(append([]*NodeStatus{own}, others...)); err != nil {
+			return nil, err
+		}
+		lists = c.memberLists(nil, nil) // the restored config file has the members; a source has their old keys
 	}
-	return err
+	if err := cmp.Or(c.refuseSilent(lists, others, o.Lost), c.refuseBetter(local, others)); err != nil {
+		return nil, err
+	}
+	if c.revoked(own.Node, lists) && !o.Force {
+		return nil, fmt.Errorf("%w: the old cluster has removed %s, or has another node key for it than %.16s, so a "+
+			"thief may have this key: recover on another node, or with the newer files of this one; if there is "+
+			"neither, use --force, and replace the key afterwards", ErrRefused, c.ID, block.Key(own.Key))
+	}
+	if own.Position.Tip.Height == 0 && len(o.Sources) == 0 {
+		return nil, fmt.Errorf("%w: no node that answers has a block: name a copy of the chain with --from", ErrRefused)
+	}
+	return lists, nil
 }
 
-// prepare writes the intent and reads the sources.
-func (a *Agent) prepare(ctx context.Context, own *NodeStatus, order Intent, o *Options) error {
-	end, err := a.execute(o.Force) //nolint:contextcheck // its writes are not interrupted
-	if err != nil {
-		return err
-	}
-	if own.Intent != nil && slices.Equal(own.Intent.Nodes, order.Nodes) {
-		order.Nonce = own.Intent.Nonce // another initial member may have counted it
-	} else {
-		_, _ = rand.Read(order.Nonce[:]) // never fails
-	}
-	first := blockstore.Batch{Cut: &end}
-	if missing := a.store.MissingTail(); missing != nil {
-		first.Synced = new(missing.SyncedTerm + 1) // ends the promise to the old cluster to repair these blocks
-	}
-	if err := a.writeIntent(first, order); err != nil {
-		return err
-	}
-	for _, s := range o.Sources {
-		if err := a.read(ctx, s, o.Genesis); err != nil {
-			return fmt.Errorf("%s: %w; the node does not start until `recover start` has succeeded, with other "+
-				"sources or with none", s.Name, err)
-		}
-		if end, err = a.execute(o.Force); err != nil { //nolint:contextcheck // its writes are not interrupted
-			return err
-		}
-		if err := a.store.Write(blockstore.Batch{Cut: &end}); err != nil {
-			return err
+// refuseOldDisks returns ErrRefused if a node has been in a cluster. Its disk may have more blocks than the backup, so
+// the restore would either lose them without need, or not go back to the backup (PROTOCOL F6).
+func refuseOldDisks(nodes []*NodeStatus) error {
+	for _, s := range nodes {
+		if s.Members.Version.Ver > 0 {
+			return fmt.Errorf("%w: %.64q at %.64s still has the data_dir or the state_dir of an old cluster, with "+
+				"blocks up to %d: recover from that disk (RECOVERY.md), or stop the node and move both away to go "+
+				"back to the backup", ErrRefused, s.ID, s.PeerAddr, s.Position.Tip.Height)
 		}
 	}
-	order = *a.state.Intent
-	order.Complete = true
-	return a.writeIntent(blockstore.Batch{}, order)
+	return nil
 }
 
-// writeIntent writes a batch together with the intent.
-func (a *Agent) writeIntent(b blockstore.Batch, o Intent) error {
-	if tip, _ := a.store.Tip(); tip == 0 {
-		b.Cut = nil // the store may be empty
-	}
-	a.mu.Lock()
-	a.state = State{Intent: &o, Formation: a.state.Formation}
-	b.Recovery = a.state.encode()
-	a.mu.Unlock()
-	return a.store.Write(b)
-}
-
-// execute checks the directory as the start of a node does, and returns the height up to which its blocks can be
-// reproduced and signed. An election ignores the others (PROTOCOL R6). Here they may be the last copy, so that needs
-// force.
-func (a *Agent) execute(force bool) (block.Height, error) {
-	end, _ := a.store.Tip()
-	if end == 0 {
-		return 0, nil
-	}
-	damaged, err := a.store.StateDamaged()
-	if damaged {
-		err = execution.RollBackState(a.store, a.cfg.Logger, nil)
-	}
-	if err != nil {
-		return 0, err
-	}
-	// Blocks that wait for their signatures count as durable ones. A source has these, or the new leader signs.
-	var restored *execution.Restored
-	if err = a.store.Uncommit(); err == nil {
-		restored, err = execution.Restore(execution.Config{
-			Keys: a.cfg.Keys, Store: a.store, Executor: a.cfg.Executor, Sections: a.cfg.Sections, Logger: a.cfg.Logger,
-		})
-	}
-	if err != nil {
-		return 0, a.cfg.explainDamage(fmt.Errorf("data directory %s: %w", a.cfg.DataDir, err))
-	}
-	// New members begin with this state, so they need not reproduce the blocks before it.
-	final := restored.Final.State()
-	if stored, _ := a.store.Checkpoint(); stored.Height < final.Height() {
-		if _, err := a.store.SaveState(context.Background(), final.Map(), final.Height(),
-			final.BlockHash()); err != nil {
-			return 0, err
+// refuseBetter returns ErrRefused if another node has a better chain than the directories of this machine (PROTOCOL
+// F2).
+func (c *Config) refuseBetter(local, others []*NodeStatus) error {
+	others = local[0].rivals(others)
+	for _, s := range others {
+		if slices.ContainsFunc(local, s.Formation.lost) {
+			return fmt.Errorf("%w: an earlier recovery has ended the history on this machine, and %.64q at %.64s has "+
+				"the new one: compare them with `recover show`, and run this command there, or stop that node for "+
+				"good", ErrRefused, s.ID, s.PeerAddr)
 		}
 	}
-	commit := a.store.Committed().Height
-	for h := commit + 1; h <= end; h++ {
-		switch hash, err := a.store.HashAt(h); {
-		case err != nil:
-			return 0, err
-		case restored.Executed(hash) && a.cfg.Keys.Key(restored.Signer(hash)) != nil:
-		case force:
-			return h - 1, nil
-		case restored.Executed(hash):
-			return 0, fmt.Errorf("the durable blocks %d to %d are not signed, and this node lacks the processor key "+
-				"%s: give it the file of `key export-processor`, or drop them with --force",
-				h, end, restored.Signer(hash))
-		default:
-			return 0, fmt.Errorf("this program cannot reproduce the durable blocks %d to %d: use the program that "+
-				"made them, or drop them with --force", h, end)
-		}
-	}
-	return end, nil
-}
-
-// read adds the blocks of a source that the directory lacks.
-func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
-	if s.Directory == nil {
-		return a.importing(ctx, genesis, func(im *archive.Importer) error {
-			if s.Archive != nil {
-				return im.Read(ctx, bufio.NewReader(s.Archive))
-			}
-			set := archive.NewSet(s.Objects, im.Genesis(), a.cfg.Logger)
-			if _, err := set.Import(ctx, im, false); err != nil {
-				return err
-			}
-			end, err := set.End(ctx)
-			if end > im.Height() {
-				return unlinked(end, im.Height())
-			}
-			return err
-		})
-	}
-	own, err := a.Status()
-	if err != nil {
-		return err
-	}
-	other, err := statusOf(s.Directory)
-	if err != nil {
-		return err
-	}
-	if other.Position.Tip.Height == 0 {
-		return errors.New("the directory has no blocks")
-	}
-	from := a.cfg.local(s.Directory)
-	if _, chosen := best([]*NodeStatus{own, other}); chosen == other {
-		return a.adopt(ctx, own, other, from)
-	}
-	return a.adoptFinal(ctx, own, other, from)
-}
-
-// importing lets read add final blocks to the directory.
-func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*archive.Importer) error) error {
-	if err := a.store.SetImport(blockstore.Importing); err != nil {
-		return err
-	}
-	im, err := archive.NewImporter(ctx, a.store, a.cfg.Executor, a.cfg.Sections)
-	if err != nil {
-		return err
-	}
-	im.TrustGenesis(genesis)
-	if f := a.state.Formation; f != nil {
-		im.RefuseLost(f.Tip.Height, uint64(f.Term))
-	}
-	if err := read(im); err != nil || im.Height() == 0 {
-		return err
-	}
-	_, err = im.Finish() //nolint:contextcheck // its writes are not interrupted
-	return err
-}
-
-// adoptFinal adds the final blocks of another chain that are not final in the directory.
-func (a *Agent) adoptFinal(ctx context.Context, own, other *NodeStatus, from chainSource) error {
-	h := min(own.Final.Height, other.Final.Height)
-	differs, err := differAt(ctx, a.cfg.local(a.store), from, h)
-	if err != nil {
-		return err
-	}
-	if differs {
-		return fmt.Errorf("its block %d differs from the final one here, so there are two histories: compare them "+
-			"with `recover show`, and recover without the data of one", h)
-	}
-	if other.Final.Height <= own.Final.Height && !own.Genesis.IsZero() {
+	_, chosen := best(slices.Concat(local, others))
+	tip := chosen.Position.Tip
+	if slices.ContainsFunc(local, func(s *NodeStatus) bool { return s.Position.Tip == tip }) {
 		return nil
 	}
-	if own.Final.Height > 0 && other.Base > own.Final.Height+1 {
-		return unlinked(other.Final.Height, own.Final.Height)
-	}
-	return a.importing(ctx, other.Genesis, func(im *archive.Importer) error {
-		if other.Final.Height == 0 {
-			return nil // the importer has written block 0
-		}
-		if own.Final.Height == 0 && (other.Base > 1 || other.Stored > 0 && a.cfg.Sync.Mode == settings.ModeState) {
-			return from.export(ctx, archive.Range{State: true}, im)
-		}
-		err := from.export(ctx, archive.Range{From: own.Final.Height + 1}, im)
-		if errors.Is(err, chain.ErrNondeterministic) {
-			return fmt.Errorf("%w: move this directory away, keep it, and run `recover start` again", err)
-		}
-		return err
-	})
+	return fmt.Errorf("%w: %.64q at %.64s has a better chain, up to block %d: start this node again, then stop that "+
+		"one and run this command there", ErrRefused, chosen.ID, chosen.PeerAddr, tip.Height)
 }
 
-// unlinked is the error for a longer chain that lacks the blocks above the directory's. Its state does not replace the
-// directory, because nothing shows that both have one history.
-func unlinked(theirs, own block.Height) error {
-	return fmt.Errorf("it ends with block %d, but lacks blocks that link it to block %d of this directory: move this "+
-		"directory away, keep it, and run `recover start` again", theirs, own)
+// rivals returns the nodes whose chains count against this one. That is all but those with the history that the last
+// recovery of this node has ended.
+func (s *NodeStatus) rivals(others []*NodeStatus) []*NodeStatus {
+	return slices.DeleteFunc(slices.Clone(others), s.Formation.lost)
 }
 
-// adopt makes the directory's chain equal to another one, which best has chosen. The blocks above the final ones stay
-// unsigned: the first leader of the new cluster commits them by its takeover (PROTOCOL R12).
-func (a *Agent) adopt(ctx context.Context, own, other *NodeStatus, from chainSource) error {
-	if err := a.adoptFinal(ctx, own, other, from); err != nil {
+// checkPrepared returns an error if the directory cannot form the cluster after all. A source may have had no block,
+// and Force may have dropped a block that another node has as a final one.
+func (c *Config) checkPrepared(own *NodeStatus, others []*NodeStatus) error {
+	if own.Position.Tip.Height == 0 {
+		return errors.New("this node has no block: name a copy of the chain with --from")
+	}
+	for _, s := range own.rivals(others) {
+		if s.Final.Height > own.Final.Height && !own.has(s.Final) {
+			return fmt.Errorf("%.64q has the final block %d, which this node cannot keep: run `reinit --force` "+
+				"here and start this node, then stop that one and run this command there", s.ID, s.Final.Height)
+		}
+	}
+	return nil
+}
+
+// complete sets the chain, the term and the id of a formation (PROTOCOL F3).
+func (f *Formation) complete(own *NodeStatus, invited []*NodeStatus) {
+	f.Final = own.Final
+	f.Tip = own.Position.Tip
+	var clocks []int64
+	for _, s := range append(invited, own) {
+		clocks = append(clocks, s.Time)
+		f.Term = max(f.Term, s.Term+1)
+		f.Addresses = union(f.Addresses, s.Addresses)
+	}
+	slices.Sort(clocks)
+	median := clocks[(len(clocks)-1)/2]
+	f.Term = max(f.Term, core.Term(max(median, 0)))
+	_, _ = rand.Read(f.Nonce[:]) // never fails
+	f.Cluster = f.clusterID()
+}
+
+// form makes the directory that of the only voter of the new cluster. The last write does that, and ends the intent.
+func (a *Agent) form(f *Formation) error {
+	hard, err := driver.EncodeState(f.hardState())
+	if err != nil {
+		return fmt.Errorf("hard state of the new cluster: %w", err)
+	}
+	if err := errors.Join(a.store.SetImport(blockstore.ImportedJoins), a.cfg.report(f.String())); err != nil {
 		return err
 	}
-	commit := a.store.Committed()
-	end := Ref{commit.Height, commit.Hash}
-	var tail []*block.Block
-	for tip := other.Position.Tip; end != tip; {
-		page, err := from.blocks(ctx, end.Height+1, tip.Height)
-		if err != nil {
-			return err
-		}
-		before := end
-		for _, b := range page {
-			if b.Header.Height == end.Height+1 && b.Header.Parent == end.Hash {
-				end = Ref{b.Header.Height, b.Hash()}
-				tail = append(tail, b)
-			}
-		}
-		if end == before {
-			return fmt.Errorf("its chain does not continue block %d of this directory", end.Height)
-		}
-	}
-	order := *own.Intent
-	order.Position = other.Position
-	return a.writeIntent(blockstore.Batch{Cut: &commit.Height, Append: tail}, order)
+	b := blockstore.Batch{Election: hard, Synced: new(uint64(f.Term)), Recertify: uint64(f.Term)}
+	b.Recovery = (&State{Formation: f}).encode()
+	return a.store.Write(b)
 }

@@ -9,14 +9,13 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
 // State is what a data directory stores about recoveries. Its values are replaced, never modified.
 type State struct {
-	// Intent is set from [Start] until the new cluster is formed.
+	// Intent is set while [Start] changes the chain, and after an interruption.
 	Intent *Intent `json:"order,omitempty"`
 	// Formation is set if a recovery has formed the cluster of this directory.
 	Formation *Formation `json:"founding,omitempty"`
@@ -39,21 +38,12 @@ func (s *State) encode() []byte {
 	return raw
 }
 
-// Intent is the operator's decision to form a new cluster with this directory.
+// Intent marks a directory that [Start] has begun to change. It no longer has what its node has promised to the old
+// cluster, so no node runs on it. It keeps what a repeated Start could not find out again.
 type Intent struct {
-	// Nodes are the ids of all initial members, sorted.
-	Nodes []string `json:"nodes"`
-	// Nonce is random. It determines the directory's incarnation in the new cluster.
-	Nonce block.Hash `json:"nonce"`
 	// Position ranks the directory's chain for as long as the chain ends with Position.Tip.
 	Position Position `json:"position"`
-	// Complete is false until Start has read all sources.
-	Complete bool `json:"complete"`
-	// Keys are the node keys that the operator has named, by id.
-	Keys map[string]block.Key `json:"keys,omitempty"`
-	// Known has the node keys of the old cluster, as far as this node and its sources have stored them.
-	Known cluster.StoredPeers `json:"known"`
-	// Addresses are those of an [Origin].
+	// Addresses are those of the old cluster, also those of an [Origin].
 	Addresses []string `json:"addresses,omitempty"`
 }
 
@@ -65,26 +55,25 @@ type Node struct {
 	Key        chain.PublicKey `json:"key,omitzero"`
 }
 
-// InitialMember is a node of a [Formation], with the nonce of its intent.
-type InitialMember struct {
-	Node
-	Nonce block.Hash `json:"nonce"`
-}
-
-// Formation describes how a recovery has formed a cluster. The initial member with the smallest id makes it.
+// Formation describes how a recovery has formed a cluster.
 type Formation struct {
-	Cluster        block.Hash      `json:"cluster"`
-	InitialMembers []InitialMember `json:"founders"`
-	// Term is above all terms that the initial members know, and at least the median of their clocks in Unix seconds.
-	// So it is also above the terms that only lost machines knew, and a later recovery has a greater one.
-	Term core.Term `json:"term"`
-	// Final is the newest final block that was left. Acknowledged blocks above it may be lost.
-	Final Ref `json:"final"`
-	// Tip is the end of the chain that all initial members have.
-	Tip Ref `json:"tip"`
-	// Removed are the other nodes of the old cluster, with their last keys. After `member remove` there is none.
+	Cluster block.Hash `json:"cluster"`
+	// First is the node on which the recovery ran. It is the only voter until others have joined.
+	First Node `json:"first_member"`
+	// Nonce is random. It determines the incarnation of First, and makes the id of the cluster unique.
+	Nonce block.Hash `json:"nonce"`
+	// Invited are the nodes of the old cluster that may join without `member add`.
+	Invited []Node `json:"invited,omitempty"`
+	// Removed are all other nodes of the old cluster, with their last keys. After `member remove` there is none.
 	Removed []Node `json:"removed,omitempty"`
-	// Addresses are the peer addresses that any initial member knew. The new cluster watches them.
+	// Term is above all terms that First and Invited know, and at least the median of their clocks in Unix seconds. So
+	// it is also above the terms that only lost machines knew, and a later recovery has a greater one.
+	Term core.Term `json:"term"`
+	// Final is the newest final block of First. Acknowledged blocks above it may be lost.
+	Final Ref `json:"final"`
+	// Tip is the end of its chain.
+	Tip Ref `json:"tip"`
+	// Addresses are the peer addresses that First and Invited knew. The new cluster watches them.
 	Addresses []string `json:"addresses"`
 }
 
@@ -115,59 +104,55 @@ func (f *Formation) lost(s *NodeStatus) bool {
 	return f != nil && s.Final.Height > f.Tip.Height && s.Position.Synced <= f.Term
 }
 
-// hardState returns the first hard state of an initial member. All initial members are voters. Their admissions carry
-// keys and addresses, so no config file has to list the new machines. No other node is admitted (PROTOCOL K9).
-func (f *Formation) hardState(id string) core.HardState {
-	var members []core.Member
+// hardState returns the first hard state of the first member. The admissions carry keys and addresses, and no config
+// file adds to them (PROTOCOL K9).
+func (f *Formation) hardState() core.HardState {
 	var admissions []core.Admission
-	for _, n := range f.InitialMembers {
-		id := core.NodeID(n.ID)
-		info := peerapi.Admission{Key: n.Key[:], PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr}
-		members = append(members, core.Member{ID: id, Inc: core.Inc(n.Nonce[:]), Addr: n.GossipAddr, Voter: true})
-		admissions = append(admissions, core.Admission{ID: id, State: core.AdmissionMember, Info: info.Encode()})
-	}
-	for _, n := range f.Removed[:min(len(f.Removed), core.MaxAdmissions-len(admissions))] {
-		a := core.Admission{ID: core.NodeID(n.ID), State: core.AdmissionRemoved}
-		if n.Key != (chain.PublicKey{}) {
-			a.Info = peerapi.Admission{Key: n.Key[:], PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr}.Encode()
+	admit := func(state core.AdmissionState, nodes ...Node) {
+		for _, n := range nodes[:min(len(nodes), core.MaxAdmissions-len(admissions))] {
+			a := core.Admission{ID: core.NodeID(n.ID), State: state}
+			if n.Key != (chain.PublicKey{}) {
+				a.Info = peerapi.Admission{Key: n.Key[:], PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr}.Encode()
+			}
+			admissions = append(admissions, a)
 		}
-		admissions = append(admissions, a)
 	}
-	cfg := core.NewConfig(core.ConfigVersion{CTerm: f.Term, Ver: 1}, members, admissions...)
-	self, _ := cfg.Member(core.NodeID(id))
+	admit(core.AdmissionMember, f.First)
+	admit(core.AdmissionInvited, f.Invited...)
+	admit(core.AdmissionRemoved, f.Removed...)
+	self := core.Member{ID: core.NodeID(f.First.ID), Inc: core.Inc(f.Nonce[:]), Addr: f.First.GossipAddr, Voter: true}
 	return core.HardState{
 		ClusterID: core.ClusterID(f.Cluster), ID: self.ID, Inc: self.Inc, Boot: 1, Term: f.Term,
-		Vote: core.Vote{Kind: core.VoteClosed}, Cfg: cfg,
+		Vote: core.Vote{Kind: core.VoteClosed},
+		Cfg:  core.NewConfig(core.ConfigVersion{CTerm: f.Term, Ver: 1}, []core.Member{self}, admissions...),
 	}
 }
 
 // String returns the report of the formation, in several lines.
 func (f *Formation) String() string {
-	var ids []string
-	for _, n := range f.InitialMembers {
-		ids = append(ids, n.ID)
+	var b strings.Builder
+	fmt.Fprintf(&b, "Cluster %v was formed by %s.\n", core.ClusterID(f.Cluster), f.First.ID)
+	for _, n := range f.Invited {
+		fmt.Fprintf(&b, "Invited: %s at %s, with the node key %.16s.\n", n.ID, n.PeerAddr, block.Key(n.Key))
 	}
-	return fmt.Sprintf("Cluster %v was formed by %s.\n%s", core.ClusterID(f.Cluster), strings.Join(ids, ", "),
-		lossText(f.Final, f.Tip)+"Possibly lost: revocations of node keys that only the lost disks had.\n")
-}
-
-// lossText names what a recovery keeps and what it can lose.
-func lossText(final, tip Ref) string {
-	text := "Kept: no block so far.\n"
-	if final.Height > 0 {
-		text = fmt.Sprintf("Kept: the final blocks up to %d (%v).\n", final.Height, final.Hash)
+	for _, n := range f.Removed {
+		fmt.Fprintf(&b, "Removed: %s.\n", n.ID)
 	}
-	if tip.Height > final.Height {
-		text += fmt.Sprintf("Kept as well: blocks %d to %d, which are on a disk and not known to be final.\n",
-			final.Height+1, tip.Height)
+	if f.Final.Height > 0 {
+		fmt.Fprintf(&b, "Kept: the final blocks up to %d (%v).\n", f.Final.Height, f.Final.Hash)
 	}
-	return text + fmt.Sprintf("Possibly lost: blocks from height %d on that only the lost disks had.\n", final.Height+1)
+	if f.Tip.Height > f.Final.Height {
+		fmt.Fprintf(&b, "Kept: blocks %d to %d, which are on a disk and not known to be final.\n", f.Final.Height+1,
+			f.Tip.Height)
+	}
+	fmt.Fprintf(&b, "Possibly lost: blocks from height %d on that only the lost disks had.\n", f.Final.Height+1)
+	return b.String() + "Possibly lost: revocations of node keys that only the lost disks had.\n"
 }
 
 // idle returns why no node may run on the directory, or "".
 func (s *State) idle() string {
 	if s.Intent != nil {
-		return "this node is to form a new cluster with " + strings.Join(s.Intent.Nodes, ",")
+		return "`recover start` has not succeeded: run it again"
 	}
 	for _, d := range s.Disputes {
 		if !d.Kept {

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/archive"
-	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -38,11 +38,12 @@ type NodeStatus struct {
 	// Cluster is zero for a directory that never was in a cluster.
 	Cluster block.Hash `json:"cluster,omitzero"`
 	// Term is the greatest term that the directory knows.
-	Term    core.Term `json:"term"`
-	Voters  []string  `json:"voters,omitempty"`
-	Removed []string  `json:"removed,omitempty"`
-	// Seats is that configuration as an election counts it.
+	Term   core.Term `json:"term"`
+	Voters []string  `json:"voters,omitempty"`
+	// Seats is the configuration of the directory as an election counts it.
 	Seats Seats `json:"seats,omitzero"`
+	// Members has the node keys and the revocations of the newest configuration that the node has stored.
+	Members cluster.StoredPeers `json:"members,omitzero"`
 	// Addresses are the peer addresses of all nodes that this one knows.
 	Addresses []string `json:"addresses,omitempty"`
 
@@ -69,8 +70,6 @@ type NodeStatus struct {
 	Waiting string `json:"waiting,omitempty"`
 	// Standby is set if a [Standby] runs on the directory. Its chain does not change while it is halted.
 	Standby bool `json:"standby,omitempty"`
-	// Ready is set on an initial member that has the best chain and knows no reason against the formation.
-	Ready bool `json:"ready,omitempty"`
 	// Root has the newest rotation that the root keys have granted, after the previous rotation if there is one.
 	Root []block.Rotation `json:"root,omitempty"`
 
@@ -144,13 +143,8 @@ func (s *NodeStatus) readElection(raw []byte) error {
 			s.Seats.Voters = append(s.Seats.Voters, m.Inc)
 		}
 	}
-	for _, a := range hs.Cfg.Admissions {
-		if a.State == core.AdmissionRemoved {
-			s.Removed = append(s.Removed, string(a.ID))
-		} else if info, err := peerapi.DecodeAdmission(a.Info); err == nil {
-			s.Addresses = append(s.Addresses, info.PeerAddr)
-		}
-	}
+	s.Members = cluster.PeersOf(hs.Cfg, nil)
+	s.Addresses = union(s.Addresses, peerAddrs(s.Members))
 	return nil
 }
 
@@ -200,6 +194,16 @@ func (c *Config) describe(s *NodeStatus) {
 	}
 }
 
+// peerAddrs returns the peer addresses of the nodes that are not removed.
+func peerAddrs(members cluster.StoredPeers) (addrs []string) {
+	for _, x := range members.Peers {
+		if !x.Removed {
+			addrs = append(addrs, x.Peer)
+		}
+	}
+	return addrs
+}
+
 // union returns the different strings of some lists, sorted.
 func union(lists ...[]string) []string {
 	all := slices.Concat(lists...)
@@ -217,7 +221,7 @@ func (s *NodeStatus) has(r Ref) bool {
 }
 
 // best returns the newest final block of some chains, and the greatest position among the chains that contain this
-// block (PROTOCOL F2). Of equal chains it returns the one with the most old blocks, which every initial member can link
+// block (PROTOCOL F2). Of equal chains it returns the one with the most old blocks, which a shorter chain can link
 // to, then the one that is final furthest, and then the first one.
 func best(all []*NodeStatus) (final Ref, chosen *NodeStatus) {
 	final = slices.MaxFunc(all, func(a, b *NodeStatus) int { return cmp.Compare(a.Final.Height, b.Final.Height) }).Final

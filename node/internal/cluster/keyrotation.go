@@ -33,6 +33,8 @@ const (
 	rotateRetry = 100 * time.Millisecond
 	// recoveryRotationFor bounds one attempt at the rotation after a recovery.
 	recoveryRotationFor = 10 * time.Second
+	// recoveryVoters is how many voters a recovered cluster waits for: the fewest that survive the loss of one.
+	recoveryVoters = 3
 )
 
 // KeyRotationConfig has the settings and dependencies of a KeyRotation.
@@ -45,6 +47,8 @@ type KeyRotationConfig struct {
 	Chain    *execution.FinalChain
 	Engine   *execution.Engine
 	Client   *peerapi.Client
+	// MaxNodes is the number of voters at which automatic promotion ends.
+	MaxNodes int
 }
 
 // KeyRotation replaces the processor key, and keeps the ring of this node up to date. Any member can begin a rotation.
@@ -105,6 +109,11 @@ func (k *KeyRotation) maintain(ctx context.Context) error {
 		}
 		k.followed = newest
 	}
+	if k.AwaitedVoters() > 0 {
+		// This is no problem of the leader. A problem would make it hand over, and each change of the leader puts off
+		// the promotions for which it waits.
+		return nil
+	}
 	if v.Leading && k.cfg.Cluster.Formed() > signers.Newest().Formed {
 		return k.rotateAfterRecovery(ctx)
 	}
@@ -113,6 +122,20 @@ func (k *KeyRotation) maintain(ctx context.Context) error {
 			"blocks: run `key rotate-processor --root`")
 	}
 	return nil
+}
+
+// AwaitedVoters returns how many voters the cluster needs in all before its first block after a recovery, or 0 if it
+// does not wait for any (PROTOCOL K5). Only a voter can tell: a learner may merely lack the block of the rotation.
+func (k *KeyRotation) AwaitedVoters() int {
+	if k.cfg.Cluster.Formed() <= k.signers().Newest().Formed {
+		return 0
+	}
+	cfg := k.cfg.Election.Status().Cfg
+	wanted := min(recoveryVoters, k.cfg.MaxNodes)
+	if !cfg.IsVoter(core.NodeID(k.cfg.ID)) || len(cfg.Voters()) >= wanted {
+		return 0
+	}
+	return wanted
 }
 
 func (k *KeyRotation) rotateAfterRecovery(ctx context.Context) error {

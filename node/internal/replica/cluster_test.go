@@ -19,7 +19,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/admin/health"
@@ -295,11 +294,6 @@ func TestFollow(t *testing.T) {
 		})
 		if got != last {
 			t.Errorf("receipt %+v, the processor answered %+v", got, last)
-		}
-		r.stop()
-		w.node.DataDir = cfg.DataDir
-		if _, err := node.New(w.node); !errors.Is(err, blockstore.ErrImporting) {
-			t.Errorf("a processor in the directory of a replica: %v", err)
 		}
 	})
 }

@@ -105,14 +105,14 @@ func New(cfg Config) (*Replica, error) {
 	return r, nil
 }
 
-// prepareStore marks the data directory, so that no processor starts in it: its blocks were never acknowledged to a
-// leader.
+// prepareStore marks the data directory as one with an imported chain, which must not bootstrap a cluster. A processor
+// may start in it and join one, as a second site does. An incomplete import keeps its mark.
 func prepareStore(store *blockstore.Store, cfg *Config) error {
 	if store.Election() != nil {
 		return ErrNotReplica
 	}
-	if store.Import() != blockstore.Importing {
-		if err := store.SetImport(blockstore.Importing); err != nil {
+	if store.Import() == blockstore.ImportNone {
+		if err := store.SetImport(blockstore.ImportedJoins); err != nil {
 			return err
 		}
 	}

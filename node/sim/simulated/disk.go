@@ -31,6 +31,7 @@ type Disk struct {
 	fault      DiskFault
 	changed    *sync.Cond // signals a new fault
 	everFailed bool
+	crashes    *[]*Disk // see CrashesDuring
 }
 
 var _ blockstore.FS = (*Disk)(nil)
@@ -90,9 +91,25 @@ func (d *Disk) Failed() bool {
 // same random probability.
 func (d *Disk) Crashed() *Disk {
 	d.mu.Lock()
-	percent := []int{0, 0, 50, 100}[d.rng.IntN(4)]
+	percent := d.drawKept()
 	d.mu.Unlock()
 	return d.copy(percent)
+}
+
+// drawKept returns the percentage of the data that was not synced and survives a power failure. The caller holds mu.
+func (d *Disk) drawKept() int { return []int{0, 0, 50, 100}[d.rng.IntN(4)] }
+
+// CrashesDuring calls work, and returns the disks that a power failure would have left at each of its fsyncs.
+func (d *Disk) CrashesDuring(work func()) (crashes []*Disk) {
+	record := func(list *[]*Disk) {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.crashes = list
+	}
+	record(&crashes)
+	work()
+	record(nil)
+	return crashes
 }
 
 // Killed returns the disk after its process was killed: nothing is lost. The old process keeps the old disk, where
@@ -121,6 +138,10 @@ func (d *Disk) copy(percent int) *Disk {
 	defer d.SetFault(DiskFault{})
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	return d.copyLocked(percent)
+}
+
+func (d *Disk) copyLocked(percent int) *Disk {
 	n := NewDisk(d.rng)
 	n.root = d.copyInode(d.root, percent, map[*inode]*inode{})
 	return n
@@ -195,6 +216,9 @@ func (d *Disk) copyInode(i *inode, percent int, done map[*inode]*inode) *inode {
 func (d *Disk) sync(i *inode, canWait, canFail bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.crashes != nil {
+		*d.crashes = append(*d.crashes, d.copyLocked(d.drawKept()))
+	}
 	spans, entries := slices.Clone(i.dirty), maps.Clone(i.children)
 	for _, r := range spans {
 		r.syncing = true

@@ -277,7 +277,7 @@ func TestSharedChain(t *testing.T) {
 
 	// A node without data starts from the store and adds blocks.
 	must(t, os.RemoveAll(w.path("cluster/node1/data")))
-	w.must("recover", "start", "--config", w.config(), "--nodes", "node1", "--chain-id", "shared", "--from", chainURL)
+	w.must("recover", "start", "--config", w.config(), "--chain-id", "shared", "--from", chainURL)
 	w.startNode()
 	w.height++ // the first block names a new processor key
 	w.grow(1)

@@ -1,0 +1,253 @@
+package recovery
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// This file prepares the chain of the first member: it checks the own blocks, and adds those of the sources.
+
+// Source is a copy of the chain on the machine of the first member. It has a name and one of the other fields.
+type Source struct {
+	Name      string
+	Directory *blockstore.Reader
+	Archive   io.Reader
+	Objects   archive.Objects
+}
+
+// explainDamage replaces the usual advice for a damaged directory, which is `reinit`.
+func (c *Config) explainDamage(err error) error {
+	if damage, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
+		return fmt.Errorf("data directory %s: %w; move the directory away, and name its new place with --from",
+			c.DataDir, damage)
+	}
+	return err
+}
+
+// prepare writes the intent and reads the sources.
+func (a *Agent) prepare(ctx context.Context, intent Intent, o *Options) error {
+	end, err := a.execute(o.Force) //nolint:contextcheck // its writes are not interrupted
+	if err != nil {
+		return err
+	}
+	first := blockstore.Batch{Cut: &end}
+	if missing := a.store.MissingTail(); missing != nil {
+		first.Synced = new(missing.SyncedTerm + 1) // ends the promise to the old cluster to repair these blocks
+	}
+	if err := a.writeIntent(first, intent); err != nil {
+		return err
+	}
+	for _, s := range o.Sources {
+		if err := a.read(ctx, s, o.Genesis); err != nil {
+			return fmt.Errorf("%s: %w; the node does not start until `recover start` has succeeded, with other "+
+				"sources or with none", s.Name, err)
+		}
+		if end, err = a.execute(o.Force); err != nil { //nolint:contextcheck // its writes are not interrupted
+			return err
+		}
+		if err := a.store.Write(blockstore.Batch{Cut: &end}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeIntent writes a batch together with the intent.
+func (a *Agent) writeIntent(b blockstore.Batch, intent Intent) error {
+	if tip, _ := a.store.Tip(); tip == 0 {
+		b.Cut = nil // the store may be empty
+	}
+	a.mu.Lock()
+	a.state = State{Intent: &intent, Formation: a.state.Formation}
+	b.Recovery = a.state.encode()
+	a.mu.Unlock()
+	return a.store.Write(b)
+}
+
+// execute checks the directory as the start of a node does, and returns the height up to which its blocks can be
+// reproduced and signed. An election ignores the others (PROTOCOL R6). Here they may be the last copy, so that needs
+// force.
+func (a *Agent) execute(force bool) (block.Height, error) {
+	end, _ := a.store.Tip()
+	if end == 0 {
+		return 0, nil
+	}
+	damaged, err := a.store.StateDamaged()
+	if damaged {
+		err = execution.RollBackState(a.store, a.cfg.Logger, nil)
+	}
+	if err != nil {
+		return 0, err
+	}
+	// Blocks that wait for their signatures count as durable ones. A source has these, or the new leader signs.
+	var restored *execution.Restored
+	if err = a.store.Uncommit(); err == nil {
+		restored, err = execution.Restore(execution.Config{
+			Keys: a.cfg.Keys, Store: a.store, Executor: a.cfg.Executor, Sections: a.cfg.Sections, Logger: a.cfg.Logger,
+		})
+	}
+	if err != nil {
+		return 0, a.cfg.explainDamage(fmt.Errorf("data directory %s: %w", a.cfg.DataDir, err))
+	}
+	// New members begin with this state, so they need not reproduce the blocks before it.
+	final := restored.Final.State()
+	if stored, _ := a.store.Checkpoint(); stored.Height < final.Height() {
+		if _, err := a.store.SaveState(context.Background(), final.Map(), final.Height(),
+			final.BlockHash()); err != nil {
+			return 0, err
+		}
+	}
+	commit := a.store.Committed().Height
+	for h := commit + 1; h <= end; h++ {
+		switch hash, err := a.store.HashAt(h); {
+		case err != nil:
+			return 0, err
+		case restored.Executed(hash) && a.cfg.Keys.Key(restored.Signer(hash)) != nil:
+		case force:
+			return h - 1, nil
+		case restored.Executed(hash):
+			return 0, fmt.Errorf("the durable blocks %d to %d are not signed, and this node lacks the processor key "+
+				"%s: give it the file of `key export-processor`, or drop them with --force",
+				h, end, restored.Signer(hash))
+		default:
+			return 0, fmt.Errorf("this program cannot reproduce the durable blocks %d to %d: use the program that "+
+				"made them, or drop them with --force", h, end)
+		}
+	}
+	return end, nil
+}
+
+// read adds the blocks of a source that the directory lacks.
+func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
+	if s.Directory == nil {
+		return a.importing(ctx, genesis, func(im *archive.Importer) error {
+			if s.Archive != nil {
+				return im.Read(ctx, bufio.NewReader(s.Archive))
+			}
+			set := archive.NewSet(s.Objects, im.Genesis(), a.cfg.Logger)
+			if _, err := set.Import(ctx, im, false); err != nil {
+				return err
+			}
+			end, err := set.End(ctx)
+			if end > im.Height() {
+				return unlinked(end, im.Height())
+			}
+			return err
+		})
+	}
+	own, err := a.Status()
+	if err != nil {
+		return err
+	}
+	other, err := statusOf(s.Directory)
+	if err != nil {
+		return err
+	}
+	if other.Position.Tip.Height == 0 {
+		return errors.New("the directory has no blocks")
+	}
+	from := a.cfg.local(s.Directory)
+	if _, chosen := best([]*NodeStatus{own, other}); chosen == other {
+		return a.adopt(ctx, own, other, from)
+	}
+	return a.adoptFinal(ctx, own, other, from)
+}
+
+// importing lets read add final blocks to the directory.
+func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*archive.Importer) error) error {
+	if err := a.store.SetImport(blockstore.Importing); err != nil {
+		return err
+	}
+	im, err := archive.NewImporter(ctx, a.store, a.cfg.Executor, a.cfg.Sections)
+	if err != nil {
+		return err
+	}
+	im.TrustGenesis(genesis)
+	if f := a.state.Formation; f != nil {
+		im.RefuseLost(f.Tip.Height, uint64(f.Term))
+	}
+	if err := read(im); err != nil || im.Height() == 0 {
+		return err
+	}
+	_, err = im.Finish() //nolint:contextcheck // its writes are not interrupted
+	return err
+}
+
+// adoptFinal adds the final blocks of another chain that are not final in the directory.
+func (a *Agent) adoptFinal(ctx context.Context, own, other *NodeStatus, from local) error {
+	h := min(own.Final.Height, other.Final.Height)
+	differs, err := differAt(ctx, a.cfg.local(a.store), from, h)
+	if err != nil {
+		return err
+	}
+	if differs {
+		return fmt.Errorf("its block %d differs from the final one here, so there are two histories: compare them "+
+			"with `recover show`, and recover without the data of one", h)
+	}
+	if other.Final.Height <= own.Final.Height && !own.Genesis.IsZero() {
+		return nil
+	}
+	if own.Final.Height > 0 && other.Base > own.Final.Height+1 {
+		return unlinked(other.Final.Height, own.Final.Height)
+	}
+	return a.importing(ctx, other.Genesis, func(im *archive.Importer) error {
+		if other.Final.Height == 0 {
+			return nil // the importer has written block 0
+		}
+		if own.Final.Height == 0 && (other.Base > 1 || other.Stored > 0 && a.cfg.Sync.Mode == settings.ModeState) {
+			return from.export(ctx, archive.Range{State: true}, im)
+		}
+		err := from.export(ctx, archive.Range{From: own.Final.Height + 1}, im)
+		if errors.Is(err, chain.ErrNondeterministic) {
+			return fmt.Errorf("%w: move this directory away, keep it, and run `recover start` again", err)
+		}
+		return err
+	})
+}
+
+// unlinked is the error for a longer chain that lacks the blocks above the directory's. Its state does not replace the
+// directory, because nothing shows that both have one history.
+func unlinked(theirs, own block.Height) error {
+	return fmt.Errorf("it ends with block %d, but lacks blocks that link it to block %d of this directory: move this "+
+		"directory away, keep it, and run `recover start` again", theirs, own)
+}
+
+// adopt makes the directory's chain equal to another one, which best has chosen. The blocks above the final ones stay
+// unsigned: the first leader of the new cluster commits them by its takeover (PROTOCOL R12).
+func (a *Agent) adopt(ctx context.Context, own, other *NodeStatus, from local) error {
+	if err := a.adoptFinal(ctx, own, other, from); err != nil {
+		return err
+	}
+	commit := a.store.Committed()
+	end := Ref{commit.Height, commit.Hash}
+	var tail []*block.Block
+	for tip := other.Position.Tip; end != tip; {
+		page, err := from.blocks(ctx, end.Height+1, tip.Height)
+		if err != nil {
+			return err
+		}
+		before := end
+		for _, b := range page {
+			if b.Header.Height == end.Height+1 && b.Header.Parent == end.Hash {
+				end = Ref{b.Header.Height, b.Hash()}
+				tail = append(tail, b)
+			}
+		}
+		if end == before {
+			return fmt.Errorf("its chain does not continue block %d of this directory", end.Height)
+		}
+	}
+	intent := *own.Intent
+	intent.Position = other.Position
+	return a.writeIntent(blockstore.Batch{Cut: &commit.Height, Append: tail}, intent)
+}

@@ -1,0 +1,163 @@
+package sim
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/sim/simulated"
+)
+
+// After a power failure at any fsync of `recover start` the directory is that of the old cluster, or that of the new
+// one, or it starts no node. The command can be repeated in each case.
+func TestCrashInRecoverStart(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.halt(c)
+		old := c.show()
+		p.pay(a, 2)
+		p.machines = []*machine{a, b}
+		file := p.export(a, false)
+		p.machines = []*machine{a, b, c}
+		want := a.node().Status().TipHash
+		lose(a, b)
+		run := func() {
+			if f, err := c.recoverStart(options([]*machine{a, b}, file)); err != nil || f.Tip.Hash != want {
+				p.t.Fatal(f, err)
+			}
+		}
+		crashes := c.disk.CrashesDuring(run)
+		seen := map[string]bool{}
+		for _, c.disk = range append(crashes, c.disk.Crashed()) {
+			switch o := c.show(); {
+			case o.Intent != nil:
+				seen["interrupted"] = true
+				process := c.newProcess()
+				if _, err := node.New(process.configure(*c.config)); err == nil ||
+					!strings.Contains(err.Error(), "run it again") || errors.Is(err, recovery.ErrStandby) {
+					p.t.Fatalf("a node starts after an interruption: %v", err)
+				}
+				process.host.Kill(false)
+			case o.Cluster == old.Cluster && o.Position == old.Position && o.Trusted:
+				seen["unchanged"] = true
+			case o.Formation != nil && o.Position.Tip.Hash == want:
+				seen["formed"] = true
+			default:
+				p.problem("a crash has left %+v", o.NodeStatus)
+			}
+			run()
+		}
+		if len(seen) != 3 {
+			p.problem("%d crashes have left only %v", len(crashes), seen)
+		}
+	})
+}
+
+// The survivor has a block that is not final, and no other machine can reproduce it the next day.
+func TestRecoveryWithDatedTail(t *testing.T) {
+	problems := problemsWith(t, &Plan{Nodes: 3, Dated: true}, func(p *payer, a, b, c *machine) {
+		acknowledged := p.loseLeaderAfterReceipt(a, b, c)
+		p.calendar.mu.Lock()
+		p.calendar.today++
+		p.calendar.mu.Unlock()
+		p.answering(a, c)
+		p.form(b, options(nil))
+		p.pay(b, 1)
+		p.await("all have the blocks", p.settled())
+		if p.lacks(4, acknowledged) {
+			p.problem("I16: block 4 is lost")
+		}
+	})
+	if problems != "" {
+		t.Error(problems)
+	}
+}
+
+// Three processors start in the directories of replicas, which end with the blocks 3, 5 and 8. The last one is off
+// during the recovery.
+func TestRecoveryFromReplicas(t *testing.T) {
+	problems := problemsWith(t, &Plan{Nodes: 3, Replicas: 1}, func(p *payer, a, b, c *machine) {
+		replica := p.replicas[0]
+		copies := map[*machine]*simulated.Backup{}
+		for i, m := range []*machine{a, b, c} {
+			p.await("the replica has the blocks", p.settled())
+			p.halt(replica)
+			copies[m] = replica.disk.Backup(dataDir)
+			replica.start()
+			p.pay(a, 2+i)
+		}
+		p.halt(replica)
+		lose(a, b, c)
+		for m, backup := range copies {
+			m.wipe()
+			m.disk.Restore(backup)
+		}
+		p.answering(b)
+		p.refuses("F2", a, options([]*machine{c}), "better chain, up to block 5")
+		p.answering(a)
+		p.form(b, options([]*machine{c}))
+		p.await("the shorter replica joins", func() bool { return p.vote([]*machine{a, b}) })
+
+		p.add(c)
+		c.otherHistory.Store(true)
+		c.start()
+		select {
+		case <-c.run.ended:
+			if !errors.Is(c.run.err, recovery.ErrForeignImport) {
+				p.t.Error(c.run.err)
+			}
+		case <-time.After(5 * time.Second):
+			p.problem("I8: %s runs with block %d, and its cluster ends with block %d", c.id, c.height(), b.height())
+		}
+		c.kill(false)
+		p.reinit(c)
+		p.await("all vote", p.allVote)
+		p.nonce = 5
+		p.pay(b, 1)
+	})
+	if problems != "" {
+		t.Error(problems)
+	}
+}
+
+// The root key has revoked the key in the files, and c has lost the later one with its state_dir. So it proves nothing.
+func TestRecoveryAfterRootRotation(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.rotate(a, true, false)
+		p.await("all have the block", p.settled())
+		lose(b, c)
+		c.wipe()
+		p.halt(a)
+		p.answering(b, c)
+		p.refuses("F1", a, options(nil), "name it in --lost")
+		p.form(a, options([]*machine{c}))
+		p.add(c)
+		p.pay(a, 1)
+		p.await("all vote", p.allVote)
+	})
+}
+
+// No machine has the present key. The members join first, because the grant of the root key ends the wait for them.
+func TestMembersJoinBeforeTheGrant(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.rotate(a, false, false)
+		p.await("all have the block", p.settled())
+		loseWithKeys(b, c)
+		p.halt(a)
+		p.removeRing(a)
+		p.answering(b, c)
+		p.form(a, options(nil))
+		p.await("all vote", func() bool { return p.vote(p.machines) })
+		if h := a.height(); h != block.Height(4) {
+			p.problem("K5: the chain has block %d without a key", h)
+		}
+		p.rotateUntilDone(b, true, false)
+		p.pay(a, 1)
+	})
+}
