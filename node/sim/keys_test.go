@@ -302,7 +302,7 @@ func TestRecoveryWithoutTheKey(t *testing.T) {
 			loseWithKeys(p.machines...)
 			p.form(a, options(p.without(a), file))
 			p.await("the node says what to do", func() bool {
-				return a.node() != nil && strings.Contains(a.node().Status().Health, "rotate-processor --root")
+				return a.node() != nil && strings.Contains(a.node().Status().Health, "rotate-processor --request")
 			})
 			if err := p.rotateAt(a, false, false); err == nil || !strings.Contains(err.Error(), "use the root key") {
 				p.problem("without the root key: %v", err)

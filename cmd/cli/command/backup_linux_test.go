@@ -155,7 +155,10 @@ func TestRestoreAfterChangesOfKeys(t *testing.T) {
 	old.start()
 	old.pay()
 	first := old.backUp(p, 0)
-	until(t, old.on(0, "key rotate-processor --root "+old.dir+"/roots/root1.json"), "exit 0")
+	request := old.dir + "/request.json"
+	until(t, old.on(0, "key rotate-processor --request "+request), "exit 0")
+	good(t, "key", "grant", "--key", old.dir+"/roots/root1.json", request)
+	until(t, old.on(0, "key rotate-processor --grant "+request), "exit 0")
 	until(t, old.on(2, "member rekey"), "exit 0")
 	old.pay()
 	old.backUp(p, 1)

@@ -2,9 +2,7 @@ package command
 
 import (
 	"context"
-	"crypto/ed25519"
 	"errors"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -17,7 +15,6 @@ import (
 // rotateFlags are the flags of `key rotate-processor`.
 type rotateFlags struct {
 	admin          adminFlags
-	roots          []string
 	request, grant string
 	force          bool
 }
@@ -25,13 +22,13 @@ type rotateFlags struct {
 func newKeyRotateCmd(p *Program) *cobra.Command {
 	var f rotateFlags
 	cmd := &cobra.Command{
-		Use:   "rotate-processor [--root FILE]... | --request FILE | --grant FILE",
+		Use:   "rotate-processor [--request FILE | --grant FILE]",
 		Short: "Replace the key that signs blocks", Args: cobra.NoArgs,
 		Long: "rotate-processor makes a new processor key on a running node, sends it to all members over the\n" +
 			"peer link, and switches to it with one block. Clients notice no pause. The nodes keep the key in\n" +
 			"state_dir; no config file changes.\n\n" +
 			"The present key permits the new one. After a leak the root key must do that: only then is the old\n" +
-			"key worthless. Give its file with --root, or keep it offline: --request writes a file without\n" +
+			"key worthless. The root key never touches a node: --request writes a file without\n" +
 			"secrets, `baton key grant` signs that file where the root key is, and --grant uses it.",
 		Example: "  baton key rotate-processor --request request.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -53,7 +50,6 @@ func newKeyRotateCmd(p *Program) *cobra.Command {
 		},
 	}
 	f.admin.add(cmd, p)
-	cmd.Flags().StringArrayVar(&f.roots, "root", nil, "file of a root key; repeat it until there is a quorum")
 	cmd.Flags().StringVar(&f.request, "request", "", "only make the key, and write a file for offline root keys")
 	cmd.Flags().StringVar(&f.grant, "grant", "", "file of --request that the root keys have signed")
 	cmd.Flags().BoolVar(&f.force, "force", false, "switch when a majority of the voters has the key, not all")
@@ -61,22 +57,12 @@ func newKeyRotateCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-// prepare returns the request of --grant or a new one, with the signatures of --root.
+// prepare returns the request of --grant, or a new one.
 func (f *rotateFlags) prepare(ctx context.Context) (req api.RotationRequest, err error) {
-	roots, err := f.admin.program.loadKeys(f.roots)
-	if err != nil {
-		return req, fmt.Errorf("--root: %w", err)
+	if f.grant == "" {
+		return f.admin.PrepareRotation(ctx, f.request != "")
 	}
-	if f.grant != "" {
-		err = readJSONFile(f.grant, &req)
-	} else {
-		req, err = f.admin.PrepareRotation(ctx, len(roots) > 0 || f.request != "")
-	}
-	for _, key := range roots {
-		if err == nil {
-			err = operator.Grant(&req, key)
-		}
-	}
+	err = readJSONFile(f.grant, &req)
 	return req, err
 }
 
@@ -88,17 +74,6 @@ func (f *rotateFlags) writeRequest(cmd *cobra.Command, req api.RotationRequest) 
 		"  %[3]s key grant --key ROOT_KEY_FILE %[1]s    # where the root key is\n"+
 		"  %[3]s key rotate-processor --config %[4]s --grant %[1]s\n",
 		f.request, req.Grant.PublicKey, f.admin.program.Program, f.admin.ConfigFile)
-}
-
-func (p *Program) loadKeys(files []string) (keys []ed25519.PrivateKey, err error) {
-	for _, file := range files {
-		key, err := p.LoadKey(file)
-		if err != nil {
-			return nil, err
-		}
-		keys = append(keys, key)
-	}
-	return keys, nil
 }
 
 func newKeyGrantCmd(p *Program) *cobra.Command {

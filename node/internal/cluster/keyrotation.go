@@ -94,6 +94,10 @@ func (k *KeyRotation) Check() error {
 	return k.problem
 }
 
+// rootKeyAdvice names the steps of a rotation by the root key, which stays offline.
+const rootKeyAdvice = "use the root key: `key rotate-processor --request FILE`, then `key grant` where that key is " +
+	"(KEYS.md)"
+
 func (k *KeyRotation) maintain(ctx context.Context) error {
 	v, st := k.cfg.View.Load(), k.cfg.Chain.State()
 	if v.LeaderHeight > st.Height()+keysLag {
@@ -101,7 +105,7 @@ func (k *KeyRotation) maintain(ctx context.Context) error {
 	}
 	signers := st.Signers()
 	if _, err := k.cfg.Ring.Fetch(ctx, signers.Newest().PublicKey); err != nil {
-		return fmt.Errorf("%w: start a member that has it, or replace it with `key rotate-processor --root`", err)
+		return fmt.Errorf("%w: start a member that has it, or %s", err, rootKeyAdvice)
 	}
 	if newest := signers.Newest().PublicKey; newest != k.followed || !k.cfg.Ring.Durable() {
 		if err := k.cfg.Ring.Follow(signers); err != nil {
@@ -119,7 +123,7 @@ func (k *KeyRotation) maintain(ctx context.Context) error {
 	}
 	if v.Leader != "" && k.cfg.Ring.Outdated(signers) {
 		return errors.New("this chain lacks a rotation by the root key, so clients that have seen it refuse all new " +
-			"blocks: run `key rotate-processor --root`")
+			"blocks: " + rootKeyAdvice)
 	}
 	return nil
 }
@@ -162,7 +166,8 @@ func (k *KeyRotation) Prepare(forRoot bool) (api.RotationRequest, error) {
 		return api.RotationRequest{}, api.Rejected("the genesis file of this chain has no root key")
 	case !forRoot && present == nil:
 		return api.RotationRequest{}, api.Rejected(fmt.Sprintf(
-			"%s lacks the present processor key %s: ask another node, or use the root key", k.cfg.ID, newest.PublicKey))
+			"%s lacks the present processor key %s: ask another node, or %s", k.cfg.ID, newest.PublicKey,
+			rootKeyAdvice))
 	}
 	_, key, _ := ed25519.GenerateKey(nil) // never fails
 	if err := k.cfg.Ring.Add(key); err != nil {
