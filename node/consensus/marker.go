@@ -23,6 +23,8 @@ import (
 //     never bootstraps a second cluster (R26).
 //   - The file has the node's high-water mark: its newest boot number, term, configuration version and acknowledged
 //     position. A directory with less is a stale copy, and the node refuses to start with it (R3).
+//   - The term also orders the directories of different incarnations. A directory that returns after a recovery has a
+//     lower term than the one that has replaced it, and is refused as well (R3.5).
 //
 // A Marker is for one goroutine at a time, except for Failure.
 type Marker struct {
@@ -60,8 +62,8 @@ func (m *Marker) Exists() bool {
 }
 
 // CheckDir returns driver.ErrStaleDir if the data directory has less than the marker records. election is the stored
-// hard state, and position the promised position of the stored chain. An empty directory has no hard state and passes:
-// the node joins as a new incarnation, which has promised nothing.
+// hard state, and position the promised position of the stored chain. A new directory passes: the node joins as a new
+// incarnation, which has promised nothing.
 //
 // CheckDir must be called before the boot number of this run is stored. Otherwise each refused start would raise that
 // number, and a stale copy would catch up with the marker after enough starts.
@@ -85,7 +87,33 @@ func (m *Marker) CheckDir(election []byte, position core.Position) error {
 	if missing := now.Lacks(*recorded); missing != "" {
 		return fmt.Errorf("%w (%s, as %s says)", driver.ErrStaleDir, missing, m.path)
 	}
+	if wasReplaced(&hs, recorded) {
+		return fmt.Errorf("%w (it is in term %d, but another directory of this node was in term %d, as %s says)",
+			driver.ErrStaleDir, hs.Term, recorded.Term, m.path)
+	}
 	return nil
+}
+
+// wasReplaced reports whether the node has reached a later term with another directory. That one may belong to a
+// recovered cluster, which has signed other blocks at the next heights of this directory's cluster (R3.5).
+func wasReplaced(hs *core.HardState, recorded *core.HighWaterMark) bool {
+	if hs.Cfg.Version.Ver == 0 {
+		return false // the directory still waits to join, so it has no cluster whose term it could know
+	}
+	return hs.Inc != recorded.Inc && hs.Term < recorded.Term
+}
+
+// Term returns the term in the file, 0 if there is no file. A recovery must form its cluster in a later term, or
+// CheckDir would refuse the result.
+func (m *Marker) Term() (core.Term, error) {
+	if m.path == "" {
+		return 0, nil
+	}
+	recorded, err := m.read()
+	if recorded == nil {
+		return 0, err
+	}
+	return recorded.Term, nil
 }
 
 // read returns the mark in the file, or nil if there is no file.
@@ -112,7 +140,8 @@ func (m *Marker) read() (*core.HighWaterMark, error) {
 }
 
 // Write brings the file up to date. It writes nothing before the node is a member of a cluster, because the file would
-// keep the node from its first bootstrap.
+// keep the node from its first bootstrap. The mark of a new member replaces the old one also if its term is lower: the
+// operator may have given up a recovered cluster, and kept the old one.
 func (m *Marker) Write(s core.HighWaterMark) error {
 	if m.path == "" || s == m.written || s.Cfg.Ver == 0 {
 		return nil

@@ -13,6 +13,18 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
+// otherElection returns the state of a directory of another incarnation than that of storedElection.
+func otherElection(t *testing.T, term core.Term, cfg core.Configuration) []byte {
+	t.Helper()
+	raw, err := driver.EncodeState(core.HardState{
+		ID: "node1", Inc: core.Inc{2}, Boot: 1, Term: term, Vote: core.Vote{Kind: core.VoteNone}, Cfg: cfg,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return raw
+}
+
 // storedElection returns the state that a data directory holds after its run with the given boot number.
 func storedElection(t *testing.T, boot uint64, term core.Term) []byte {
 	t.Helper()
@@ -48,6 +60,9 @@ func TestMarker(t *testing.T) {
 		"an empty directory":            {nil, false},
 		"an older run":                  {storedElection(t, 3, 3), true},
 		"an older term":                 {storedElection(t, 5, 2), true},
+		"another one, in an older term": {otherElection(t, 2, oneMember()), true},
+		"another one, in the same term": {otherElection(t, 3, oneMember()), false},
+		"another one that has to join":  {otherElection(t, 0, core.Configuration{}), false},
 	} {
 		if err := m.CheckDir(x.election, core.Position{}); errors.Is(err, driver.ErrStaleDir) != x.old ||
 			!x.old && err != nil {

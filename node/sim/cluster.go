@@ -212,6 +212,7 @@ func (c *cluster) openNode(p *process, cfg node.Config) (server, error) {
 	cfg.Trace.SetClock(c.traceTime, func(i core.Instant) time.Duration {
 		return time.Duration(p.clock.Peek().Mono - i.Mono)
 	})
+	c.breakRules(&cfg) // some rules apply before the node exists
 	n, err := node.New(cfg)
 	if err != nil {
 		return nil, err

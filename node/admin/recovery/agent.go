@@ -18,8 +18,10 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -52,6 +54,7 @@ type Agent struct {
 	changed  chan struct{}           // holds one element after a change of state
 	stored   atomic.Pointer[keyList] // see keys
 	recorded cluster.StoredPeers     // the file in state_dir, which outlasts the loss of the data directory
+	marked   core.Term               // of the marker at the start; a recovery must exceed it (R3.5)
 
 	mu        sync.Mutex
 	state     State
@@ -91,6 +94,8 @@ func newAgent(cfg Config, store *blockstore.Store) (a *Agent, err error) {
 	if a.recorded, err = cfg.peersFile().Read(); err != nil {
 		return nil, err
 	}
+	// The next start of the node reports a damaged marker.
+	a.marked, _ = consensus.NewMarker(cfg.Disk, cfg.StateDir, cfg.ID, cfg.ChainID).Term()
 	a.client = newClient(&cfg)
 	return a, nil
 }
@@ -117,6 +122,7 @@ func (a *Agent) Status() (*NodeStatus, error) {
 	s.Members = newestKeys(a.recorded, s.Members)
 	s.Addresses = union(s.Addresses, peerAddrs(s.Members))
 	a.cfg.describe(s)
+	s.Term = max(s.Term, a.marked)
 	if s.Standby = a.member == nil; !s.Standby {
 		s.Leader = a.member.Status().Leader
 	}

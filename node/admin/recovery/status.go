@@ -37,7 +37,7 @@ type NodeStatus struct {
 	Node
 	// Cluster is zero for a directory that never was in a cluster.
 	Cluster block.Hash `json:"cluster,omitzero"`
-	// Term is the greatest term that the directory knows.
+	// Term is the greatest term that the directory knows. A node that answers includes that of its marker.
 	Term   core.Term `json:"term"`
 	Voters []string  `json:"voters,omitempty"`
 	// Seats is the configuration of the directory as an election counts it.
