@@ -158,7 +158,10 @@ func (n *Node) selfStatus() api.NodeReport {
 		API:          n.apiURL(),
 		CodeVersions: s.CodeVersions, ClockMs: n.clocks.OwnMs(), Version: n.cfg.Version, Problems: s.Problems,
 		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingDir, Stopping: n.stopping.Load(),
-		Backfilling: n.base.Backfill.Missing(), Fingerprints: n.base.Fingerprints,
+		RetainsFrom: n.cfg.Retention.LowestBlock(s.Height), Fingerprints: n.base.Fingerprints,
+	}
+	if s.Height > 0 {
+		r.Base = max(s.Base, n.base.OldEvents.Reached(), 1)
 	}
 	r.FreeBytes = n.health.FreeBytes()
 	r.LeadsLast = n.cfg.LeadLast

@@ -163,10 +163,6 @@ func (n *Node) makeElection() (err error) {
 func (n *Node) makeClusterParts() {
 	cfg, view := &n.cfg, &n.view
 	timings := cfg.Raftify.Timings()
-	n.membership = cluster.NewMembership(cluster.MembershipConfig{
-		ID: cfg.ID, Election: n.raft, Client: n.client, Peers: n.peers, View: view, Events: &n.base.Events,
-		Backfill: n.base.Backfill,
-	})
 	n.clocks = cluster.NewClocks(cluster.ClocksConfig{
 		ID: cfg.ID, Clock: cfg.Machine.Clock, Election: n.raft, Chain: n.finals,
 	})
@@ -178,6 +174,10 @@ func (n *Node) makeClusterParts() {
 		Self: (*peerHandler)(n), Election: n.raft, View: view, Clocks: n.clocks, Events: &n.base.Events,
 		Lease: timings.LeaseDuration(), Leaders: n.base.Leaders, RecoveredAt: recoveredAt,
 	}, n.client)
+	n.membership = cluster.NewMembership(cluster.MembershipConfig{
+		ID: cfg.ID, Election: n.raft, Client: n.client, Peers: n.peers, View: view, Events: &n.base.Events,
+		Reports: n.peerStatus,
+	})
 	n.rotation = cluster.NewKeyRotation(cluster.KeyRotationConfig{
 		ID: cfg.ID, Ring: n.keys, Election: n.raft, Cluster: n, View: view, Chain: n.finals, Engine: n.engine,
 		Client: n.client, MaxNodes: cfg.Raftify.MaxNodes,

@@ -96,8 +96,11 @@ type NodeReport struct {
 	// Starting is true while the node does not vote because it has just started, and Stopping before it ends.
 	Starting bool `json:"starting,omitempty"`
 	Stopping bool `json:"stopping,omitempty"`
-	// Backfilling is true while the node fetches the blocks below a snapshot, or their events.
-	Backfilling bool `json:"backfilling,omitempty"`
+	// Base is the height from which on the node has all blocks, 0 if it has none. A block does not count while the
+	// node is still receiving the events of such old blocks.
+	Base block.Height `json:"base,omitempty"`
+	// RetainsFrom is the lowest height that the node's retention keeps.
+	RetainsFrom block.Height `json:"retains_from,omitempty"`
 	// Speed is zero while the node should not lead for another reason.
 	Speed Speed `json:"speed,omitzero"`
 	// YieldedMs is how long ago the node gave up the leadership because it was slow, 0 for never.

@@ -220,7 +220,7 @@ func newMemberRemoveCmd(p *Program) *cobra.Command {
 	cmd.Example = "  baton member remove --id node4"
 	flagset.RequireString(cmd, &c.req.ID, "id", "id of the member")
 	cmd.Flags().BoolVar(&c.req.Force, "force", false,
-		"also if only one voter remains, if others have not caught up, or if the leader still fetches\nold blocks")
+		"also if only one voter remains, if others have not caught up, or if old blocks may be lost")
 	return cmd
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 )
 
@@ -254,6 +255,32 @@ func MayStop(c *api.Cluster, id string) error { return mayLose(c, id, c.Quorum) 
 
 // MayRemove is MayStop for a member that gives up its vote, which can make the majority smaller.
 func MayRemove(c *api.Cluster, id string) error { return mayLose(c, id, (CountVoters(c).All-1)/2+1) }
+
+// MayLoseBlocks returns an error if a member has last reported old blocks that no other member has, and that another
+// one wants to keep. Blocks that are on no machine, as after a restore from a state, are no reason to wait.
+func MayLoseBlocks(c *api.Cluster, id string) error {
+	var own block.Height
+	var bases, wanted []block.Height // of the others
+	for _, m := range c.Members {
+		switch {
+		case m.ID == id:
+			own = m.Base
+		case m.Base > 0:
+			bases = append(bases, m.Base)
+			wanted = append(wanted, m.RetainsFrom)
+		}
+	}
+	if own == 0 || len(bases) == 0 {
+		return nil
+	}
+	// The others go on pruning after a member has died, so its last base soon is the lowest one in any case.
+	from := max(own, slices.Min(wanted))
+	if below := slices.Min(bases); from < below {
+		return fmt.Errorf("only %s has the blocks %d to %d: let it run until another member has fetched them", id,
+			from, below-1)
+	}
+	return nil
+}
 
 func mayLose(c *api.Cluster, id string, quorum int) error {
 	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })

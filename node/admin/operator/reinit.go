@@ -105,12 +105,8 @@ func mayBeginAgain(c *api.Cluster, id string) error {
 		return errors.New("the cluster has no leader")
 	case c.PausedUntil > 0:
 		return fmt.Errorf("%w, until %s: resume first", errPaused, health.Date(c.PausedUntil))
-	case !slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool {
-		return m.ID != id && m.Alive && !m.Empty && !m.Backfilling
-	}):
-		return errors.New("all other members still fetch old blocks, so it may have the only copy of them")
 	}
-	return nil
+	return health.MayLoseBlocks(c, id)
 }
 
 // emptyDir leaves an empty directory at dir, and returns where the old one is, "" if it is deleted. The paths in

@@ -3,7 +3,6 @@ package catchup
 import (
 	"context"
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -27,8 +26,6 @@ const (
 type Backfill struct {
 	deps  Deps
 	batch block.Height // size of the next batch
-	// unfinished is true while blocks or their events were missing at the last check.
-	unfinished atomic.Bool
 }
 
 // NewBackfill returns a Backfill.
@@ -39,7 +36,6 @@ func (b *Backfill) Run(ctx context.Context) {
 	store := b.deps.Store
 	active := false
 	for pause := backfillCheck; wait.Sleep(ctx, pause); {
-		b.check()
 		pause = backfillCheck
 		if base, lowest, missing := b.missing(); missing {
 			if !active {
@@ -67,20 +63,6 @@ func (b *Backfill) Run(ctx context.Context) {
 			}
 		}
 	}
-}
-
-// Missing reports whether this node lacks blocks below an installed snapshot, or their events, which [OldEvents] takes
-// longer to fetch. It does not read the disk, and is safe for concurrent use.
-func (b *Backfill) Missing() bool {
-	_, _, missing := b.missing()
-	return missing || b.unfinished.Load()
-}
-
-// check updates unfinished. That includes the blocks, because the next step makes their events missing.
-func (b *Backfill) check() {
-	_, _, blocks := b.missing()
-	below, _, _ := b.deps.Store.MissingEvents() // OldEvents reports the error
-	b.unfinished.Store(blocks || below > 0)
 }
 
 // missing returns the lowest block here, and the lowest one that retention keeps.

@@ -3,6 +3,7 @@ package catchup
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -16,7 +17,13 @@ import (
 type OldEvents struct {
 	Deps
 	source int // of the last good answer: each block is a request, and a dead member would delay every one
+
+	reached atomic.Uint64 // see Reached
 }
+
+// Reached returns the height of the oldest events so far, while older ones keep arriving. It returns 0 if none are
+// missing, and also if no member has supplied the next ones: they may be on no machine. It is safe for concurrent use.
+func (o *OldEvents) Reached() block.Height { return block.Height(o.reached.Load()) }
 
 // Run fetches events while some are missing, until ctx ends.
 func (o *OldEvents) Run(ctx context.Context) {
@@ -41,6 +48,8 @@ var errNoOlderEvents = errors.New("no other member has the events before the old
 
 // step fetches the events of one block. It returns their size, with the cost of a write, or 0 if none are missing.
 func (o *OldEvents) step(ctx context.Context) (bytes int, err error) {
+	var reached block.Height
+	defer func() { o.reached.Store(uint64(reached)) }()
 	below, oldest, err := o.Store.MissingEvents()
 	if err != nil || below == 0 {
 		return 0, err
@@ -66,6 +75,7 @@ func (o *OldEvents) step(ctx context.Context) (bytes int, err error) {
 		cancel()
 		if err == nil && e != nil && e.Height < below && e.Hash() == want {
 			o.source = at
+			reached = e.Height
 			return len(e.Encode()) + blockCost, o.Store.PrependEvents(below, e)
 		}
 		problem = errors.Join(problem, err)

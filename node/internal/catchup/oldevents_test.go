@@ -56,10 +56,6 @@ func TestOldEvents(t *testing.T) {
 		},
 	}
 	o := &OldEvents{Deps: Deps{Store: s, Chain: members, Archive: members, Retention: settings.Retention{Blocks: 51}}}
-	backfill := NewBackfill(o.Deps)
-	if backfill.check(); !backfill.Missing() {
-		t.Error("the others may be removed, although only they have the events")
-	}
 	if _, err := s.Events(95); !errors.Is(err, blockstore.ErrNoEvents) {
 		t.Fatalf("events before the test: %v", err)
 	}
@@ -70,6 +66,9 @@ func TestOldEvents(t *testing.T) {
 		}
 		if bytes == 0 {
 			break
+		}
+		if o.Reached() == 0 {
+			t.Error("the others may be removed, although only they have the older events")
 		}
 	}
 	for h := block.Height(50); h <= 100; h++ {
@@ -83,7 +82,7 @@ func TestOldEvents(t *testing.T) {
 			t.Errorf("block %d: %+v %v, want %+v", h, e, err, want)
 		}
 	}
-	if backfill.check(); backfill.Missing() {
+	if o.Reached() != 0 {
 		t.Error("something is missing at the end")
 	}
 	if want := 2 + 4; asked != want { // the last answer is below the blocks of this node

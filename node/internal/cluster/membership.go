@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/pubsub"
@@ -36,8 +37,8 @@ type MembershipConfig struct {
 	Election Election
 	Client   *peerapi.Client
 	Peers    *PeerList
-	View     *pubsub.Value[replication.View] // of the owner loop
-	Backfill interface{ Missing() bool }     // *catchup.Backfill
+	View     *pubsub.Value[replication.View]    // of the owner loop
+	Reports  interface{ Cluster() api.Cluster } // *PeerStatus
 	Events   Publisher
 }
 
@@ -102,11 +103,10 @@ func (m *Membership) changeAsLeader(ctx context.Context, req api.MemberRequest) 
 	case api.MemberAdd, api.MemberReplace:
 		return m.add(ctx, req)
 	case api.MemberRemove, api.MemberLeave:
-		_, isMember := m.cfg.Election.Status().Cfg.Member(id)
-		if req.Op == api.MemberRemove && isMember && !req.Force && m.cfg.Backfill.Missing() {
-			return api.Rejected(fmt.Sprintf(
-				"the leader %s still fetches old blocks, and %s may be the only one that has them: try again "+
-					"later, or use --force if they may be lost", m.cfg.ID, req.ID))
+		if req.Op == api.MemberRemove && !req.Force {
+			if err := health.MayLoseBlocks(new(m.cfg.Reports.Cluster()), req.ID); err != nil {
+				return api.Rejected(err.Error() + ", or use --force if they may be lost")
+			}
 		}
 		// The election checks again when the change has its turn: other members may be gone by then (PROTOCOL R14).
 		check := func(cfg core.Configuration) error { return checkRemovable(cfg, req) }

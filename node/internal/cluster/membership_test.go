@@ -4,10 +4,12 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"reflect"
 	"strings"
 	"testing"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
@@ -98,9 +100,16 @@ func (p *leadingPeer) TransferLeadership(_ context.Context, to string) error {
 	return p.err
 }
 
-type backfill bool
+// bases reports node1, node2 and so on with these lowest blocks.
+type bases []block.Height
 
-func (b backfill) Missing() bool { return bool(b) }
+func (b bases) Cluster() (c api.Cluster) {
+	for i, base := range b {
+		report := api.NodeReport{Base: base, RetainsFrom: 1}
+		c.Members = append(c.Members, api.ClusterMember{ID: fmt.Sprint("node", i+1), NodeReport: report})
+	}
+	return c
+}
 
 // newMembership returns the Membership of node1, which leads a cluster of n voters.
 func newMembership(n int) (*Membership, *fakeElection, *replication.View, *testLink) {
@@ -109,7 +118,7 @@ func newMembership(n int) (*Membership, *fakeElection, *replication.View, *testL
 	peers := newPeerList(n, StoredPeers{}, &peerSetter{})
 	return NewMembership(MembershipConfig{
 		ID: "node1", Election: election, Client: link.client(), Peers: peers, View: viewOf(view),
-		Backfill: backfill(false),
+		Reports: bases{},
 	}), election, view, link
 }
 
@@ -208,13 +217,13 @@ func TestLeaderChangesMembers(t *testing.T) {
 	}
 }
 
-// New machines have only the state at first. The old ones are not removed before the leader has their blocks, except by
+// New machines have only the state at first. The last old one is not removed before another has its blocks, except by
 // force.
 func TestOldBlocksAreNotRemoved(t *testing.T) {
 	m, election, _, _ := newMembership(3)
-	m.cfg.Backfill = backfill(true)
+	m.cfg.Reports = bases{90, 1, 80}
 	req := api.MemberRequest{Op: api.MemberRemove, ID: "node2"}
-	wantStatus(t, m.Change(t.Context(), req), 422, "node2 may be the only one that has them")
+	wantStatus(t, m.Change(t.Context(), req), 422, "only node2 has the blocks 1 to 79")
 	req.Force = true
 	if err := m.Change(t.Context(), req); err != nil || len(election.calls) != 1 {
 		t.Errorf("forced: %v, %v", election.calls, err)
