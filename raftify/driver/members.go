@@ -59,6 +59,9 @@ func (n *Node) reconfigure(ctx context.Context, ch core.Change, checks ...Check)
 		called := n.call(ctx, func(now core.Instant, c *core.Core) {
 			s := c.Status()
 			switch {
+			case made == 0 && ctx.Err() != nil:
+				// The request has ended while it waited for its turn, perhaps because its sender was removed.
+				err = ctx.Err()
 			case made == 0:
 				if err = checkAll(checks, s.Cfg); err == nil {
 					err = c.ReconfigureConfirmed(now, ch)

@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"context"
 	"errors"
 	"testing"
 
@@ -33,4 +34,24 @@ func TestChangeWithoutLeaderIsUncertain(t *testing.T) {
 			return false
 		}
 	})
+}
+
+// The sender of a request may be removed while the request waits for the owner loop. That ends its context.
+func TestCancelledChangeIsNotMade(t *testing.T) {
+	c := newCluster(t, "a")
+	n := c.node(c.leader())
+	if err := n.InviteMember(bounded(t), "x", ""); err != nil { // the configuration is settled afterwards
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := n.InviteMember(ctx, "y", ""); !errors.Is(err, context.Canceled) {
+		t.Errorf("error %v", err)
+	}
+	if err := n.AwaitLoop(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
+	if _, invited := n.Status().Cfg.Admission("y"); invited {
+		t.Error("the change was made")
+	}
 }

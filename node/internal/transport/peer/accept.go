@@ -8,7 +8,6 @@ import (
 	"net"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -50,16 +49,14 @@ func (l *Link) countRefused(from net.Addr, err error) {
 	}
 }
 
-// serve handles an incoming connection until it ends. pending is its place until the peer has proved a key.
+// serve handles an incoming connection until it ends. pending is its place until a peer has proved its key.
 func (l *Link) serve(raw net.Conn, pending *fairshare.Place) {
 	defer pending.Release()
 	defer func() { _ = raw.Close() }()
 	r, conn, err := l.authenticate(raw)
-	var secret block.Key
-	if err == nil && r == nil {
-		secret, _ = l.cfg.Shared.Secret(conn)
-	}
-	if err == nil && (r != nil || secret != block.Key{}) { // a stranger takes no place of a peer
+	// A connection of the shared protocol keeps its place among the strangers. Its secret may be stolen or revoked, so
+	// it must not take the place of a peer.
+	if err == nil && r != nil {
 		if place := l.limiter.admit(pending); place != nil {
 			defer place.Release()
 		} else {
@@ -74,6 +71,7 @@ func (l *Link) serve(raw net.Conn, pending *fairshare.Place) {
 	}
 	if r == nil {
 		defer context.AfterFunc(l.ctx, func() { _ = raw.Close() })()
+		secret, _ := l.cfg.Shared.Secret(conn)
 		l.cfg.Shared.server.ServeConn(l.ctx, conn, secret)
 		return
 	}
@@ -193,6 +191,9 @@ func (l *Link) serveMessages(r *remote, w *frameConn) error {
 		if w.closed() {
 			return w.cause
 		}
+		if r.ctx.Err() != nil {
+			return ErrClosed // the peer was removed, and its connection is about to be closed
+		}
 		l.h.HandleMessage(r.id, kind, payload)
 		return nil
 	})
@@ -202,7 +203,7 @@ func (l *Link) serveMessages(r *remote, w *frameConn) error {
 // with the most of them loses its oldest one. Peers prove their key within milliseconds, so clients without a key
 // cannot block them.
 type connLimiter struct {
-	pending       *fairshare.Pool // connections without a proved key
+	pending       *fairshare.Pool // connections without the proved key of a peer
 	authenticated *fairshare.Pool // authenticated connections; they are never displaced
 }
 

@@ -196,6 +196,9 @@ func (l *Link) dialTLS(ctx context.Context, r *remote, proto string) (net.Conn, 
 	if err != nil {
 		return nil, nil, err
 	}
+	if proto != Proto { // runOutgoing closes the link's own connections
+		raw = closeWith(r.ctx, raw)
+	}
 	conn := tls.Client(newNonblockingConn(raw), clientTLS(l.cert, proto, r.key))
 	if err = raw.SetDeadline(time.Now().Add(l.cfg.HandshakeTimeout)); err == nil {
 		err = conn.HandshakeContext(ctx)
@@ -211,9 +214,24 @@ func (l *Link) dialTLS(ctx context.Context, r *remote, proto string) (net.Conn, 
 	return raw, conn, nil
 }
 
+// boundConn is a connection that ends with a context.
+type boundConn struct {
+	net.Conn
+	release func() bool
+}
+
+func closeWith(ctx context.Context, conn net.Conn) boundConn {
+	return boundConn{conn, context.AfterFunc(ctx, func() { _ = conn.Close() })}
+}
+
+func (c boundConn) Close() error {
+	c.release()
+	return c.Conn.Close()
+}
+
 // Dial connects to a peer for another protocol, which the peer must have in its Config.ALPN. The peer has proved its
-// key. The first read shows whether it accepts this node's key. The result is a *tls.Conn without deadlines. It belongs
-// to the caller, and neither Close nor SetPeers closes it.
+// key. The first read shows whether it accepts this node's key. The result is a *tls.Conn without deadlines. The caller
+// must close it. The link closes it, too, when the peer is removed or gets another key.
 func (l *Link) Dial(ctx context.Context, to, proto string) (net.Conn, error) {
 	r, err := l.remote(to, nil)
 	if err != nil {

@@ -5,6 +5,7 @@
 //
 //   - Messages and requests reach the handler only from configured peers that have proved their key. The handler sees
 //     the id that this node's config has for the key.
+//   - When SetPeers withdraws a key, all its connections are closed, and nothing more of them reaches the handler.
 //   - Messages of one connection arrive in order, each at most once. When a connection is lost, so are its queued
 //     messages.
 //   - Send never blocks, whatever a peer does.
@@ -59,7 +60,8 @@
 // # Other protocols
 //
 // The listener separates protocols by ALPN. Config.ALPN registers further ones, and Link.Dial is their client side.
-// They serve configured peers only. The two sides of a [SharedProtocol] need not be peers.
+// They serve configured peers only. The two sides of a [SharedProtocol] need not be peers, so its
+// connections count as unauthenticated ones.
 //
 // # Faults
 //

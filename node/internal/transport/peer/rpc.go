@@ -200,6 +200,11 @@ func (s *rpcServer) start(id uint64, kind byte, payload []byte) error {
 	case <-s.w.done:
 		return s.w.cause
 	}
+	// The removal of a peer ends its running requests. That frees their slots before the connection is closed.
+	if s.r.ctx.Err() != nil {
+		<-s.r.slots.requests
+		return ErrClosed
+	}
 	ctx, cancel := context.WithCancel(s.ctx)
 	s.mu.Lock()
 	_, twice := s.running[id]

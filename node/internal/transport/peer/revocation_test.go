@@ -1,0 +1,111 @@
+package peer
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// Frames that were read before the removal of their peer reach no handler after it.
+func TestRemovedPeerDeliversNothingMore(t *testing.T) {
+	for name, x := range map[string]struct {
+		frame frame
+		serve func(*Link, *remote, *frameConn) error
+	}{
+		"message": {messageFrame(1, nil), (*Link).serveMessages},
+		"request": {requestFrame(1, 1, nil), (*Link).serveRequests},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := cluster(t, 2, nil)[0]
+			n.onRequest = func(context.Context, string, byte, []byte) ([]byte, error) {
+				t.Error("the request was handled")
+				return nil, nil
+			}
+			r := n.byID["node2"]
+			if err := n.SetPeers([]Peer{n.asPeer()}); err != nil {
+				t.Fatal(err)
+			}
+			// Nothing closes this connection: it is the moment between the removal and the close.
+			_ = x.serve(n.Link, r, connWith(t, n, x.frame))
+			n.heardNothing(t)
+		})
+	}
+}
+
+// connWith returns a connection from which a node reads one frame, and then the end.
+func connWith(tb testing.TB, n *node, f frame) *frameConn {
+	tb.Helper()
+	var sent bytes.Buffer
+	buffered := bufio.NewWriter(&sent)
+	if err := errors.Join(f.writeTo(buffered), buffered.Flush()); err != nil {
+		tb.Fatal(err)
+	}
+	raw, other := net.Pipe()
+	_ = other.Close()
+	w := newFrameConn(&n.cfg, &n.count, raw, tls.Server(raw, n.server))
+	w.in = newFrameReader(&sent, n.cfg.MaxFrameBytes)
+	return w
+}
+
+// The other side is a thief, who keeps his end open.
+func TestRemovalClosesDialledConnections(t *testing.T) {
+	nodes := cluster(t, 2, func(_ int, cfg *Config) {
+		cfg.ALPN = map[string]func(net.Conn, string){"echo/1": func(conn net.Conn, _ string) {
+			_, _ = io.Copy(conn, conn)
+		}}
+	})
+	startAll(t, nodes)
+	n := nodes[0]
+	conn, err := n.Dial(ctxFor(t), "node2", "echo/1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close() //nolint:errcheck // the link has closed it
+	deadline, _ := ctxFor(t).Deadline()
+	if err := errors.Join(conn.SetDeadline(deadline), n.SetPeers([]Peer{n.asPeer()})); err != nil {
+		t.Fatal(err)
+	}
+	expectEnd(t, conn)
+}
+
+// holder serves a shared protocol with one secret, and keeps each connection until it is closed.
+type holder struct{ served chan struct{} }
+
+func (holder) Keys() []ed25519.PrivateKey { return []ed25519.PrivateKey{keyOf(9)} }
+
+func (h holder) ServeConn(_ context.Context, conn net.Conn, _ block.Key) {
+	h.served <- struct{}{}
+	_, _ = io.Copy(io.Discard, conn)
+}
+
+// The link cannot know whether a shared secret is stolen.
+func TestSharedProtocolCannotBlockPeers(t *testing.T) {
+	const places = 4 // of the peers
+	h := holder{make(chan struct{}, places)}
+	protocol := NewSharedProtocol("test/1", nil, h)
+	nodes := cluster(t, 2, func(_ int, cfg *Config) {
+		cfg.MaxHandshakes = 8
+		cfg.MaxConns = 8 + places
+		cfg.HandshakeTimeout = time.Hour
+		cfg.Shared = protocol.ServedBy(h)
+	})
+	n := nodes[0]
+	n.Start()
+	for range places {
+		if err := protocol.Client(dialRaw(t, n)).HandshakeContext(ctxFor(t)); err != nil {
+			t.Fatal(err)
+		}
+		recv(t, h.served)
+	}
+	nodes[1].Start()
+	recv(t, nodes[1].up)
+}
