@@ -149,7 +149,7 @@ func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error) 
 // SetRateLimit changes how many requests a second the API accepts from one client, see server.Config.
 func (b *Backend) SetRateLimit(perSecond, burst int) { b.base.server.SetRateLimit(perSecond, burst) }
 
-// SetTokens replaces the valid tokens of the API and of sync.listen, and ends the streams of those that are gone.
+// SetTokens replaces the valid tokens of the API and of sync.listen, and ends the requests of those that are gone.
 func (b *Backend) SetTokens(tokens settings.Tokens) { b.base.server.SetTokens(tokens) }
 
 // Tokens returns the valid tokens, nil if requests need none.

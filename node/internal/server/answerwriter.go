@@ -89,9 +89,12 @@ func (a *answerWriter) setDeadline(n int) error {
 	if err := a.control.SetWriteDeadline(due); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return err
 	}
-	// This check comes last: giving way ends the deadline that was just set.
+	// These checks come last: giving way and a revocation end the deadline that was just set.
 	if a.request != nil && a.request.GaveWay() {
 		return fairshare.ErrGaveWay
+	}
+	if a.request != nil && revoked(a.request.Request) {
+		return errRevoked
 	}
 	return nil
 }

@@ -34,7 +34,8 @@
 //
 // With [Config.ValidTokens] each route needs a bearer token with its scope, unless the table of routes marks it as
 // open. The router answers 401 or 403 before it counts or reads anything of the request. The token is then the client
-// for all bounds. [Server.Protect] does the same for another listener.
+// for all bounds. [Server.Protect] does the same for another listener. A request whose token is revoked while it runs
+// loses its connection.
 //
 // # Host names
 //

@@ -89,11 +89,6 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 						w.(*answerWriter).reading = place
 					}
 				}
-				if found.media == eventStream {
-					var stop func()
-					r, stop = rt.guard.watch(w, r, needs)
-					defer stop()
-				}
 				return found.handle(w, r)
 			})
 		})
@@ -124,6 +119,8 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, nee
 		h = rt.origins.answerPreflight
 		needs = nil
 	}
+	r, stop := rt.guard.watch(w, r, needs)
+	defer stop()
 	token, refusal := rt.authorize(r, needs)
 	req := fairshare.NewRequest(w, r, rt.proxies.Client(r, token))
 	defer req.End()
@@ -169,6 +166,9 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, nee
 	}
 	if err == nil {
 		err = h(t, req.Request)
+	}
+	if revoked(r) {
+		panic(http.ErrAbortHandler) // closes the connection
 	}
 	if err == nil {
 		return

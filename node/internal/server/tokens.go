@@ -2,12 +2,14 @@ package server
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -18,17 +20,44 @@ const anyScope = settings.ScopeSubmit | settings.ScopeRead | settings.ScopeMonit
 
 // guard checks the bearer tokens of requests (PROTOCOL S4). It is safe for concurrent use. Nil admits all.
 type guard struct {
-	tokens pubsub.Value[settings.Tokens]
+	tokens atomic.Pointer[settings.Tokens]
+
+	mu      sync.Mutex
+	running map[*watched]struct{}
 }
 
+// watched is a running request that needs a token, or would need one if tokens were switched on.
+type watched struct {
+	w      http.ResponseWriter
+	r      *http.Request
+	need   need
+	cancel context.CancelCauseFunc
+}
+
+// errRevoked is the cause of a request's cancelled context when its token no longer permits it.
+var errRevoked = errors.New("the token was revoked")
+
+func revoked(r *http.Request) bool { return errors.Is(context.Cause(r.Context()), errRevoked) }
+
 func newGuard(tokens settings.Tokens) *guard {
-	g := &guard{}
+	g := &guard{running: map[*watched]struct{}{}}
 	g.tokens.Store(&tokens)
 	return g
 }
 
-// SetTokens replaces Config.ValidTokens. It ends the streams whose tokens do not permit them any more.
-func (s *Server) SetTokens(tokens settings.Tokens) { s.router.guard.tokens.Store(&tokens) }
+// SetTokens replaces Config.ValidTokens. It ends the running requests whose tokens do not permit them any more.
+func (s *Server) SetTokens(tokens settings.Tokens) {
+	g := s.router.guard
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.tokens.Store(&tokens)
+	for x := range g.running {
+		if _, refusal := g.check(x.r, x.need); refusal != nil {
+			x.cancel(errRevoked)
+			_ = http.NewResponseController(x.w).SetWriteDeadline(time.Unix(1, 0)) // ends a write that is blocked
+		}
+	}
+}
 
 // Tokens returns the valid tokens.
 func (s *Server) Tokens() settings.Tokens { return *s.router.guard.tokens.Load() }
@@ -69,22 +98,22 @@ func badToken(message string) *api.Error {
 	return &api.Error{Status: http.StatusUnauthorized, Code: api.CodeBadToken, Message: message}
 }
 
-// watch returns r with a context that ends when check would refuse it. Writes fail from then on. The handler must call
-// stop before it returns.
+// watch returns r with a context that ends with errRevoked when SetTokens withdraws its permission. Call it before
+// check, so that no change falls between the two. The handler must call stop before it returns.
 func (g *guard) watch(w http.ResponseWriter, r *http.Request, n need) (_ *http.Request, stop func()) {
-	ctx, cancel := context.WithCancel(r.Context())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		refused := func(*settings.Tokens) bool { _, refusal := g.check(r, n); return refusal != nil }
-		if g.tokens.Wait(ctx, refused) {
-			cancel()
-			_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
-		}
-	}()
+	if g == nil || len(n) == 0 {
+		return r, func() {}
+	}
+	ctx, cancel := context.WithCancelCause(r.Context())
+	x := &watched{w, r, n, cancel}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.running[x] = struct{}{}
 	return r.WithContext(ctx), func() {
-		cancel()
-		<-done
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		delete(g.running, x)
+		cancel(nil)
 	}
 }
 
@@ -92,12 +121,12 @@ func (g *guard) watch(w http.ResponseWriter, r *http.Request, n need) (_ *http.R
 // of the scopes for as long as a request runs.
 func (s *Server) Protect(scopes settings.Scope, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r, stop := s.router.guard.watch(w, r, need{scopes})
+		defer stop()
 		if _, refusal := s.router.authorize(r, need{scopes}); refusal != nil {
 			s.router.serve(w, r, "other", nil, func(http.ResponseWriter, *http.Request) error { return refusal })
 			return
 		}
-		r, stop := s.router.guard.watch(w, r, need{scopes})
-		defer stop()
 		next.ServeHTTP(w, r)
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/settings"
@@ -175,6 +176,57 @@ func TestRevocationEndsStreams(t *testing.T) {
 		}
 		checkAccess(t, endless, "GET", "/sync/v1/states", "Bearer read", api.CodeBadToken)
 	})
+}
+
+// revokingBody is the body of a request during which the operator revokes all tokens.
+type revokingBody struct {
+	io.Reader
+	server *server.Server
+}
+
+func (b revokingBody) Read(p []byte) (int, error) {
+	b.server.SetTokens(settings.Tokens{})
+	return b.Reader.Read(p)
+}
+
+// revokingWriter receives an answer during which the operator revokes all tokens.
+type revokingWriter struct {
+	*httptest.ResponseRecorder
+	server *server.Server
+}
+
+func (w revokingWriter) Header() http.Header {
+	w.server.SetTokens(settings.Tokens{})
+	return w.ResponseRecorder.Header()
+}
+
+// A token that was valid when the header arrived may be revoked before the body arrives, or the answer leaves.
+func TestRevocationEndsSlowRequests(t *testing.T) {
+	b := newBackend(2)
+	b.submit = func(context.Context, *block.Tx) (api.Receipt, error) {
+		t.Error("the transaction was submitted")
+		return api.Receipt{}, nil
+	}
+	s, _ := start(t, b, nil)
+	mustAbort := func(w http.ResponseWriter, r *http.Request) {
+		t.Helper()
+		defer func() {
+			if recover() == nil {
+				t.Errorf("%s: the connection stays open", r.URL)
+			}
+		}()
+		s.SetTokens(tokensOf(t, "read,submit"))
+		api.SetToken(r.Header, "read,submit")
+		r.Header.Set("Content-Type", "application/json")
+		s.Handler().ServeHTTP(w, r)
+	}
+	body := revokingBody{strings.NewReader(requestOf(t, block.SignTx(userKey, []byte("{}")))), s}
+	mustAbort(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), "POST", "/v1/transactions", body))
+	w := revokingWriter{httptest.NewRecorder(), s}
+	mustAbort(w, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/blocks/1", nil))
+	if w.Body.Len() > 0 {
+		t.Errorf("the client has received %s", w.Body)
+	}
 }
 
 type waiting string

@@ -232,6 +232,8 @@ func (s *Server) readTxBody(w http.ResponseWriter, r *http.Request, memory *fair
 	switch {
 	case errors.Is(context.Cause(r.Context()), fairshare.ErrGaveWay):
 		return nil, fairshare.ErrGaveWay
+	case revoked(r):
+		return nil, errRevoked
 	case errors.Is(err, errNoMemory):
 		w.Header().Set("Connection", "close")
 		return nil, api.Overloaded(0)
