@@ -177,17 +177,18 @@ func (a *Agent) Recovered() (at time.Time, report string) {
 }
 
 // ServeConn implements peer.ConnServer.
-func (a *Agent) ServeConn(ctx context.Context, raw net.Conn, secret block.Key) {
-	conn := stream{raw}
-	proven := a.client.proves(secret)
-	var from io.Reader = conn
-	if !proven {
-		from = io.LimitReader(raw, maxBriefBytes) // within the deadline of the handshake
+func (a *Agent) ServeConn(ctx context.Context, conn net.Conn, secret block.Key) {
+	from := io.LimitReader(conn, maxBriefBytes) // a stranger has only the time of the handshake, too
+	if a.client.proves(secret) {
+		from = conn
+		_ = conn.SetDeadline(time.Now().Add(exchangeTimeout)) // the read reports a closed connection
+		defer a.client.closeOnRevocation(ctx, conn, secret)()
 	}
 	var q request
 	if err := readMessage(from, &q); err != nil {
 		return
 	}
+	proven := a.client.proves(secret) // the key may have been revoked while the request was on its way (K6)
 	if !proven {
 		q.Op = opStatus
 		if q.Status != nil {

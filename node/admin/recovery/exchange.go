@@ -31,8 +31,8 @@ const (
 	maxBriefBytes   = 16 << 10                // of a request without a valid processor key
 	dialTimeout     = 1500 * time.Millisecond // allows for one lost packet
 	statusTimeout   = 4 * time.Second
-	readTimeout     = 15 * time.Second // the sender may have lost its power
-	writeTimeout    = time.Minute      // the receiver executes blocks meanwhile
+	// exchangeTimeout bounds a connection as a whole. A limit for each read would let a slow sender stay for ever.
+	exchangeTimeout = 30 * time.Second
 )
 
 type request struct {
@@ -50,20 +50,6 @@ type answer struct {
 
 // errUnreachable is returned when nothing accepts a connection at an address.
 var errUnreachable = errors.New("no answer")
-
-// stream is a connection that fails after some time without progress.
-type stream struct{ net.Conn }
-
-func (s stream) Read(p []byte) (int, error) {
-	_ = s.SetReadDeadline(time.Now().Add(readTimeout)) // the read reports a closed connection
-	return s.Conn.Read(p)
-}
-
-func (s stream) Write(p []byte) (int, error) {
-	_ = s.SetReadDeadline(time.Now().Add(readTimeout)) // the first write does the handshake
-	_ = s.SetWriteDeadline(time.Now().Add(writeTimeout))
-	return s.Conn.Write(p)
-}
 
 func writeMessage(w io.Writer, message any) error {
 	raw, err := json.Marshal(message)
@@ -98,6 +84,17 @@ func (c *client) proves(secret block.Key) bool {
 	return secret != block.Key{} && !c.keys.Revoked(secret)
 }
 
+// closeOnRevocation closes a connection when the root keys revoke its secret (K6). The caller must call stop.
+func (c *client) closeOnRevocation(ctx context.Context, conn net.Conn, secret block.Key) (stop func()) {
+	ctx, stop = context.WithCancel(ctx)
+	go func() {
+		if c.keys.AwaitRevoked(ctx, secret) {
+			_ = conn.Close()
+		}
+	}()
+	return stop
+}
+
 // call sends a request. With errNoKey the answer may have a brief status.
 func (c *client) call(ctx context.Context, addr string, q request) (a answer, err error) {
 	dialling, cancel := context.WithTimeout(ctx, dialTimeout)
@@ -108,13 +105,13 @@ func (c *client) call(ctx context.Context, addr string, q request) (a answer, er
 	}
 	defer raw.Close() //nolint:errcheck // the answer is complete
 	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
-	secured := c.protocol.Client(raw)
-	conn := stream{secured}
-	_ = raw.SetDeadline(time.Now().Add(readTimeout)) // the handshake reports a closed connection
-	err = secured.HandshakeContext(ctx)
-	secret, _ := c.protocol.Secret(secured)
-	proven := c.proves(secret)
-	if !proven && q.Status != nil {
+	conn := c.protocol.Client(raw)
+	_ = raw.SetDeadline(time.Now().Add(exchangeTimeout)) // the handshake reports a closed connection
+	err = conn.HandshakeContext(ctx)
+	secret, _ := c.protocol.Secret(conn)
+	if c.proves(secret) {
+		defer c.closeOnRevocation(ctx, raw, secret)()
+	} else if q.Status != nil {
 		q.Status = q.Status.brief()
 	}
 	if err == nil {
@@ -123,6 +120,7 @@ func (c *client) call(ctx context.Context, addr string, q request) (a answer, er
 	if err == nil {
 		err = readMessage(conn, &a)
 	}
+	proven := c.proves(secret) // the key may have been revoked while the answer was on its way (K6)
 	switch {
 	case ctx.Err() != nil:
 		return answer{}, ctx.Err()

@@ -66,6 +66,8 @@ type content struct {
 	From    block.Height `json:"from"`
 	// Serial is the serial of the newest grant of the root keys that the ring has followed.
 	Serial uint64 `json:"serial"`
+
+	replaced chan struct{} // closed when the next value is published
 }
 
 func (c *content) find(key block.Key) int {
@@ -91,6 +93,7 @@ func newRing(cfg Config, c *content) *Ring {
 	if c.find(block.KeyOf(cfg.Key)) < 0 {
 		c.Keys = slices.Insert(c.Keys, 0, cfg.Key)
 	}
+	c.replaced = make(chan struct{})
 	r := &Ring{cfg: cfg, stored: c}
 	r.now.Store(c)
 	return r
@@ -130,6 +133,21 @@ func (r *Ring) Keys() []ed25519.PrivateKey {
 // Revoked reports whether the root keys have granted another key after this one. Such a key may be stolen, so its
 // holder must not be able to halt the cluster or to take part in a recovery (K6).
 func (r *Ring) Revoked(key block.Key) bool { return slices.Contains(r.now.Load().Revoked, key) }
+
+// AwaitRevoked returns true as soon as a key is revoked, and false if ctx ends first.
+func (r *Ring) AwaitRevoked(ctx context.Context, key block.Key) bool {
+	for {
+		c := r.now.Load()
+		if slices.Contains(c.Revoked, key) {
+			return true
+		}
+		select {
+		case <-c.replaced:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
 
 // Serial returns the serial of the newest grant of the root keys that the ring has followed, 0 without one.
 func (r *Ring) Serial() uint64 { return r.now.Load().Serial }
@@ -201,8 +219,9 @@ func (r *Ring) change(edit func(*content)) error {
 	defer r.mu.Unlock()
 	c := *r.now.Load()
 	c.Keys = slices.Clone(c.Keys)
+	c.replaced = make(chan struct{})
 	edit(&c)
-	r.now.Store(&c)
+	close(r.now.Swap(&c).replaced)
 	if c.equal(r.stored) {
 		return nil
 	}

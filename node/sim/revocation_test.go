@@ -1,0 +1,124 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// stolenProtocol returns the protocol of the recovery with the first processor key.
+func stolenProtocol(m *machine) *peer.SharedProtocol {
+	source := m.recoveryConfig(m.run).Executor.GenesisSource()
+	return peer.NewSharedProtocol("baton-recovery/1", source[:], keyring.Of(m.config.ProcessorKey))
+}
+
+// laterCluster returns a request or an answer with a status that halts a node which believes it.
+func laterCluster() map[string]any {
+	s := recovery.NodeStatus{Leader: "thief"}
+	copy(s.Cluster[16:], "recovery\x01")
+	return map[string]any{"op": "survey", "survey": s}
+}
+
+// hold opens a connection with a stolen processor key, and begins a request. The returned channel is closed when the
+// node ends the connection.
+func (p *payer) hold(m *machine) (conn net.Conn, ended <-chan struct{}) {
+	p.t.Helper()
+	host := p.net.NewHost("thief", netip.MustParseAddr("10.9.9.9"))
+	raw, err := host.DialContext(p.t.Context(), "tcp", m.config.Peer.Listen)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	conn = stolenProtocol(m).Client(raw)
+	if _, err := io.WriteString(conn, " "); err != nil {
+		p.t.Fatal(err)
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_, _ = io.Copy(io.Discard, conn)
+	}()
+	return conn, done
+}
+
+// A thief connects before the operator uses the root key, and completes his request afterwards.
+func TestRevocationClosesConnections(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		conn, ended := p.hold(a)
+		p.revokeWithout(c, a, b)
+		select {
+		case <-ended:
+		case <-time.After(time.Second):
+			p.problem("K6: the connection of a revoked key stays open")
+		}
+		_ = json.NewEncoder(conn).Encode(laterCluster()) // it fails if the connection is closed
+		if p.until(3*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
+			p.problem("K6: a revoked key has halted the cluster")
+		}
+	})
+}
+
+// A sender cannot keep a connection by sending a space now and then.
+func TestSlowRequestEnds(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, _, _ *machine) {
+		conn, ended := p.hold(a)
+		for range 12 {
+			select {
+			case <-ended:
+				return
+			case <-time.After(5 * time.Second):
+				_, _ = io.WriteString(conn, " ") // it fails if the connection is closed
+			}
+		}
+		p.problem("K6: a request has been arriving for a minute")
+	})
+}
+
+// lateAnswerer is a thief's server. It holds back its answers until release is closed.
+type lateAnswerer struct{ asked, release chan struct{} }
+
+func (l lateAnswerer) ServeConn(_ context.Context, conn net.Conn, secret block.Key) {
+	if secret == (block.Key{}) || conn.SetDeadline(time.Time{}) != nil {
+		return
+	}
+	wait.Wake(l.asked)
+	<-l.release
+	_ = json.NewEncoder(conn).Encode(laterCluster()) // it fails if the connection is closed
+}
+
+// A thief listens at the address of a dead machine. He is asked before the operator uses the root key, and answers
+// afterwards.
+func TestLateAnswerOfARevokedKey(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		thief := lateAnswerer{make(chan struct{}, 1), make(chan struct{})}
+		cfg := c.config.Peer
+		cfg.Key = newKey(0, 9, 0)
+		cfg.Peers = nil
+		cfg.Shared = stolenProtocol(c).ServedBy(thief)
+		p.halt(c)
+		cfg.Net = p.net.NewHost("thief", c.addr)
+		link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop())
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		link.Start()
+		defer link.Close() //nolint:errcheck // the story is over
+		<-thief.asked
+		p.revokeWithout(c, a, b)
+		close(thief.release)
+		if p.until(3*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
+			p.problem("K6: a revoked key has halted the cluster")
+		}
+	})
+}
