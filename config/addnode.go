@@ -1,6 +1,8 @@
 package config
 
 import (
+	"cmp"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"net"
@@ -14,18 +16,23 @@ import (
 	"github.com/baton-ha/baton/node/settings"
 )
 
+// NewNode is a node whose files [Program.Join] writes.
+type NewNode struct {
+	ID string
+	// Host is HOST or HOST:PORT, where PORT is the gossip port. Without PORT a node that replaces a peer keeps the
+	// ports of that peer, and any other node gets those of Like's node. Without Host it keeps the peer's host, too.
+	Host string
+	// Out is the directory to write. It is created if necessary and must be empty.
+	Out string
+}
+
 // JoinOptions are the options of [Program.Join].
 type JoinOptions struct {
 	// Like is the config.json of a node of the cluster. The process must be able to read that node's files.
-	Like string
-	// ID and Host are those of the new node. Its ports are those of Like's node.
-	ID, Host string
-	// Out is the directory to write. It is created if necessary and must be empty.
-	Out string
+	Like  string
+	Nodes []NewNode
 	// Replace allows an id that Like has among its peers. The new node takes the place of that peer.
 	Replace bool
-	// ReuseAddress allows an address that another peer has. The new config lacks that peer.
-	ReuseAddress bool
 	// ProcessorKey is the content of the file with the processor key. The default is that of Like's node.
 	ProcessorKey []byte
 	// Peers and PeerList, if not nil, are the nodes that the cluster admits now, and their gossip addresses. They
@@ -34,7 +41,7 @@ type JoinOptions struct {
 	PeerList []string
 }
 
-// JoinResult has the values for `member add`.
+// JoinResult describes a new node. It has the values that the cluster needs to admit the node.
 type JoinResult struct {
 	Config    string `json:"config"`
 	ID        string `json:"id"`
@@ -46,96 +53,156 @@ type JoinResult struct {
 	Needs []string `json:"needs,omitempty"`
 }
 
-// Join writes the files of a node that joins an existing cluster: a copy of Like's config with the new node among the
-// peers, a new node key, and copies of genesis and of all shared keys. Encrypted keys stay encrypted. Join
-// returns an error for a directory that is not empty. After an error it removes what it wrote.
-func (p Program) Join(opts JoinOptions) (*JoinResult, error) {
+// Join writes the files of nodes that join an existing cluster. Each node gets a copy of Like's config with all new
+// nodes among the peers, a new node key, and copies of genesis and of all shared keys. Encrypted keys stay encrypted.
+// Join returns an error for a directory that is not empty. After an error it removes what it wrote.
+func (p Program) Join(opts JoinOptions) ([]JoinResult, error) {
 	like, err := p.Load(opts.Like)
 	if err != nil {
 		return nil, err
 	}
-	file, err := p.read(opts.Like)
-	if err != nil {
-		return nil, err
+	self, member := like.Self()
+	if !member {
+		return nil, errors.New("a replica is no member of the cluster: use the config of a processor")
 	}
-	self, _ := like.Self()
-	gossip := like.Raftify.Gossip()
 	if opts.Peers != nil {
 		like.Peer.Peers, like.Raftify.PeerList = slices.Clone(opts.Peers), slices.Clone(opts.PeerList)
 	}
-	if i := slices.IndexFunc(like.Peer.Peers, func(p Peer) bool { return p.ID == opts.ID }); i >= 0 && opts.Replace &&
-		opts.ID != like.ID {
-		like.dropPeer(i)
-	} else if i >= 0 || opts.ID == like.ID {
-		return nil, &settings.FieldError{
-			Field: "id", Value: opts.ID, Want: "an id that no peer of " + opts.Like + " has",
+	// All nodes are listed before the first config is written, because each config must have the others.
+	joiners, err := like.listJoiners(opts, self.Addr)
+	if err != nil {
+		return nil, err
+	}
+	var written []JoinResult
+	for _, j := range joiners {
+		next, err := p.read(opts.Like)
+		if err == nil {
+			err = prepareOut(j.out)
+		}
+		if err == nil {
+			err = like.writeJoiner(next, &j, opts.ProcessorKey)
+			written = append(written, j.JoinResult)
+		}
+		if err != nil {
+			return nil, errors.Join(err, RemoveFiles(written))
 		}
 	}
-	if err := checkHost("host", opts.Host); err != nil {
-		return nil, err
+	return written, nil
+}
+
+// RemoveFiles removes the files that [Program.Join] has written, so that it can write the same directories again.
+func RemoveFiles(nodes []JoinResult) (err error) {
+	for _, n := range nodes {
+		err = errors.Join(err, clearOut(filepath.Dir(n.Config)))
 	}
-	_, port, _ := net.SplitHostPort(gossip) // Load has checked it
-	if i := slices.Index(like.Raftify.PeerList, net.JoinHostPort(opts.Host, port)); i >= 0 && opts.ReuseAddress &&
-		like.Peer.Peers[i].ID != like.ID {
-		like.dropPeer(i)
+	return err
+}
+
+// joiner is a new node whose files are not written yet.
+type joiner struct {
+	JoinResult
+	key ed25519.PrivateKey
+	out string
+}
+
+// listJoiners gives each new node a key and addresses, and adds it to the peers of c. ownPeerAddr is the peer address
+// of c's node.
+func (c *Config) listJoiners(opts JoinOptions, ownPeerAddr string) ([]joiner, error) {
+	var joiners []joiner
+	for _, n := range opts.Nodes {
+		host, gossip, peer := n.Host, c.Raftify.Gossip(), ownPeerAddr
+		i := slices.IndexFunc(c.Peer.Peers, func(p Peer) bool { return p.ID == n.ID })
+		switch {
+		case slices.ContainsFunc(joiners, func(j joiner) bool { return j.ID == n.ID }):
+			return nil, &settings.FieldError{Field: "id", Value: n.ID, Want: "each id once"}
+		case n.ID == c.ID, i >= 0 && !opts.Replace:
+			return nil, &settings.FieldError{Field: "id", Value: n.ID, Want: "an id that no node of the cluster has"}
+		case i >= 0:
+			gossip, peer = c.Raftify.PeerList[i], c.Peer.Peers[i].Addr
+			host = cmp.Or(host, gossip)
+			c.Peer.Peers = slices.Delete(c.Peer.Peers, i, i+1)
+			c.Raftify.PeerList = slices.Delete(c.Raftify.PeerList, i, i+1)
+		}
+		j := joiner{key: NewKey(), out: n.Out}
+		j.JoinResult = JoinResult{Config: filepath.Join(n.Out, "config.json"), ID: n.ID, PublicKey: publicHex(j.key)}
+		var err error
+		if j.Gossip, err = c.freeGossipAddr(host, gossip); err != nil {
+			return nil, err
+		}
+		j.Peer = moveAddr(peer, gossip, j.Gossip)
+		c.Peer.Peers = append(c.Peer.Peers, Peer{ID: j.ID, Addr: j.Peer, PublicKey: j.PublicKey})
+		c.Raftify.PeerList = append(c.Raftify.PeerList, j.Gossip)
+		joiners = append(joiners, j)
 	}
-	if err := prepareOut(opts.Out); err != nil {
-		return nil, err
-	}
-	res, err := like.join(file, opts, self.Addr, gossip)
+	return joiners, nil
+}
+
+// freeGossipAddr returns the gossip address for a [NewNode.Host], or an error if a peer of c has that address. The
+// default port is that of model.
+func (c *Config) freeGossipAddr(given, model string) (string, error) {
+	host, port, err := net.SplitHostPort(given)
 	if err != nil {
-		return nil, errors.Join(err, clearOut(opts.Out))
+		host, port = given, strconv.Itoa(portOf(model))
 	}
-	return res, nil
+	if err := checkHost("host", host); err != nil {
+		return "", err
+	}
+	addr := net.JoinHostPort(host, port)
+	if err := checkAddr(addr, true); err != nil {
+		return "", &settings.FieldError{Field: "host", Value: given, Want: err.Error()}
+	}
+	for i, taken := range c.Raftify.PeerList {
+		if canonicalAddr(taken) == canonicalAddr(addr) {
+			return "", fmt.Errorf("%s has the address %s: remove that node first, or name another host, or the first "+
+				"of other ports as HOST:PORT", c.Peer.Peers[i].ID, addr)
+		}
+	}
+	return addr, nil
 }
 
-func (c *Config) dropPeer(i int) {
-	c.Peer.Peers = slices.Delete(c.Peer.Peers, i, i+1)
-	c.Raftify.PeerList = slices.Delete(c.Raftify.PeerList, i, i+1)
+// moveAddr returns another address of a node whose gossip address changes from one address to another. The port keeps
+// its distance from the gossip port, so that the nodes of one machine do not collide.
+func moveAddr(addr, from, to string) string {
+	host, _, _ := net.SplitHostPort(to)
+	return net.JoinHostPort(host, strconv.Itoa(portOf(addr)+portOf(to)-portOf(from)))
 }
 
-// join writes the files. next is c without the environment, which belongs to this machine or to this command. The new
-// node gets the ports of peerAddr and gossipAddr.
-func (c *Config) join(next *Config, opts JoinOptions, peerAddr, gossipAddr string) (*JoinResult, error) {
-	_, peerPort, errPeer := net.SplitHostPort(peerAddr)
-	_, apiPort, errAPI := net.SplitHostPort(c.API.Listen)
-	_, gossipPort, errGossip := net.SplitHostPort(gossipAddr)
-	if err := errors.Join(errPeer, errAPI, errGossip); err != nil {
-		return nil, err
-	}
-	key := NewKey()
-	res := &JoinResult{
-		Config: filepath.Join(opts.Out, "config.json"), ID: opts.ID, PublicKey: publicHex(key),
-		Gossip: net.JoinHostPort(opts.Host, gossipPort), Peer: net.JoinHostPort(opts.Host, peerPort),
-	}
-	next.ID = opts.ID
-	next.Raftify.ID = opts.ID
-	next.Raftify.BindAddr = opts.Host
+// portOf returns the port of a valid address.
+func portOf(addr string) int {
+	_, text, _ := net.SplitHostPort(addr)
+	port, _ := strconv.Atoi(text)
+	return port
+}
+
+// writeJoiner writes the files of j, and sets j.Needs. next is c without the environment, which belongs to this machine
+// or to this command.
+func (c *Config) writeJoiner(next *Config, j *joiner, processorKey []byte) error {
+	next.ID = j.ID
+	next.Raftify.ID = j.ID
+	next.Raftify.BindAddr, _, _ = net.SplitHostPort(j.Gossip)
+	next.Raftify.BindPort = portOf(j.Gossip)
 	next.Raftify.AdvertiseAddr = ""
+	next.Raftify.PeerList = c.Raftify.PeerList
+	next.Peer.Peers = c.Peer.Peers
 	next.Peer.Advertise = ""
-	var err error
-	if next.Raftify.BindPort, err = strconv.Atoi(gossipPort); err != nil {
-		return nil, fmt.Errorf("gossip port: %w", err)
+	next.Peer.Listen = j.Peer
+	next.API.Listen = moveAddr(c.API.Listen, c.Raftify.Gossip(), j.Gossip)
+	if c.Sync.Listen != "" {
+		next.Sync.Listen = moveAddr(c.Sync.Listen, c.Raftify.Gossip(), j.Gossip)
 	}
-	next.Raftify.PeerList = append(slices.Clone(c.Raftify.PeerList), res.Gossip)
-	next.Peer.Peers = append(slices.Clone(c.Peer.Peers), Peer{ID: opts.ID, Addr: res.Peer, PublicKey: res.PublicKey})
 	n := len(next.Peer.Peers)
 	next.Raftify.MaxNodes, next.Raftify.Expect = max(c.Raftify.MaxNodes, n), min(max(c.Raftify.Expect, n/2+1), n)
-	next.Peer.Listen, next.API.Listen = res.Peer, net.JoinHostPort(opts.Host, apiPort)
 	next.GenesisFile = genesisName
 	next.Keys.Node = "keys/node.json"
 	next.Keys.Processor = "keys/processor.json"
-	keys := filepath.Join(opts.Out, "keys")
+	keys := filepath.Join(j.out, "keys")
 	if err := os.Mkdir(keys, 0o700); err != nil {
-		return nil, err
+		return err
 	}
 	copies := map[string]string{c.Paths().ProcessorKey: filepath.Join(keys, "processor.json")}
 	if path, ok := strings.CutPrefix(c.Raftify.Encrypt, filePrefix); ok {
 		next.Raftify.Encrypt = filePrefix + "keys/gossip.key"
 		copies[c.Resolve(path)] = filepath.Join(keys, "gossip.key")
-	}
-	if _, port, err := net.SplitHostPort(c.Sync.Listen); err == nil {
-		next.Sync.Listen = net.JoinHostPort(opts.Host, port)
 	}
 	next.Keys.Bridge = c.Keys.Bridge
 	next.Keys.App = c.Keys.App
@@ -144,7 +211,7 @@ func (c *Config) join(next *Config, opts JoinOptions, peerAddr, gossipAddr strin
 		bridgeKeyFile: &next.Keys.Bridge, "keys/app.json": &next.Keys.App, "keys/token": &next.Keys.Token,
 	} {
 		if _, err := os.Stat(c.Resolve(*path)); err == nil && *path != "" {
-			copies[c.Resolve(*path)] = filepath.Join(opts.Out, name)
+			copies[c.Resolve(*path)] = filepath.Join(j.out, name)
 			*path = name
 		}
 	}
@@ -155,13 +222,13 @@ func (c *Config) join(next *Config, opts JoinOptions, peerAddr, gossipAddr strin
 	}
 	text := next.Encode()
 	if _, err := (Program{}).Parse(text, "", nil); err != nil {
-		return nil, err
+		return err
 	}
 	var errs []error
 	for from, to := range copies {
 		data, err := c.readSecret(from)
-		if from == c.Paths().ProcessorKey && opts.ProcessorKey != nil {
-			data = opts.ProcessorKey
+		if from == c.Paths().ProcessorKey && processorKey != nil {
+			data = processorKey
 		}
 		if err == nil {
 			err = writeNew(to, data, 0o600)
@@ -171,15 +238,15 @@ func (c *Config) join(next *Config, opts JoinOptions, peerAddr, gossipAddr strin
 	for from, name := range public {
 		data, err := readBounded(from, maxGenesisBytes)
 		if err == nil {
-			err = writeNew(filepath.Join(opts.Out, name), data, 0o644)
+			err = writeNew(filepath.Join(j.out, name), data, 0o644)
 		}
 		errs = append(errs, err)
 	}
-	own, err := c.ProtectLike(c.Paths().NodeKey, EncodeKey(key))
+	own, err := c.ProtectLike(c.Paths().NodeKey, EncodeKey(j.key))
 	errs = append(errs, err, writeNew(filepath.Join(keys, "node.json"), own, 0o600),
-		writeNew(res.Config, text, next.fileMode()))
-	res.Needs = next.needs()
-	return res, errors.Join(errs...)
+		writeNew(j.Config, text, next.fileMode()))
+	j.Needs = next.needs()
+	return errors.Join(errs...)
 }
 
 // needs returns the settings for which a new machine needs more than its directory.

@@ -3,6 +3,7 @@ package config
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,6 +11,14 @@ import (
 
 	"github.com/baton-ha/baton/node/settings"
 )
+
+func joinOne(like string, n NewNode, replace bool) (JoinResult, error) {
+	written, err := baton.Join(JoinOptions{Like: like, Nodes: []NewNode{n}, Replace: replace})
+	if err != nil {
+		return JoinResult{}, err
+	}
+	return written[0], nil
+}
 
 // The files of a joining node pass Open. They have the cluster's secrets, a new node key and all peers.
 func TestJoin(t *testing.T) {
@@ -26,8 +35,8 @@ func TestJoin(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "tokens"), []byte(token.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	opts := JoinOptions{Like: like, ID: "node4", Host: "10.0.0.4", Out: filepath.Join(dir, "node4")}
-	res, err := baton.Join(opts)
+	node4 := NewNode{ID: "node4", Host: "10.0.0.4", Out: filepath.Join(dir, "node4")}
+	res, err := joinOne(like, node4, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,21 +70,89 @@ func TestJoin(t *testing.T) {
 	if err := n.CheckProcessorKey(); err != nil {
 		t.Error(err)
 	}
-	if _, err := baton.Join(opts); !errors.Is(err, ErrNotEmpty) {
+	if _, err := joinOne(like, node4, false); !errors.Is(err, ErrNotEmpty) {
 		t.Errorf("twice: %v", err)
 	}
-	for _, bad := range []JoinOptions{
-		{Like: like, ID: "node3", Host: "10.0.0.4"},
-		{Like: like, ID: "a b", Host: "10.0.0.4"},
-		{Like: like, ID: "node5", Host: "0.0.0.0"},
-		{Like: like, ID: "node5", Host: "10.0.0.1"},
+	for _, bad := range []NewNode{
+		{ID: "node3", Host: "10.0.0.4"},
+		{ID: "a b", Host: "10.0.0.4"},
+		{ID: "node5", Host: "0.0.0.0"},
+		{ID: "node5"},
+		{ID: "node5", Host: "10.0.0.5:x"},
+		{ID: "node5", Host: "10.0.0.5:65535"},
+		{ID: "node5", Host: "10.0.0.1"},
 	} {
 		bad.Out = filepath.Join(dir, "bad")
-		if _, err := baton.Join(bad); err == nil {
+		if _, err := joinOne(like, bad, false); err == nil {
 			t.Errorf("%+v is laid out", bad)
 		}
 		if left, err := os.ReadDir(bad.Out); err == nil && len(left) > 0 {
 			t.Errorf("%+v leaves %v", bad, left)
+		}
+	}
+}
+
+// The nodes of one machine differ only in their ports.
+func TestJoinPorts(t *testing.T) {
+	dir := t.TempDir()
+	if _, err := baton.Init(InitOptions{Out: dir, Nodes: 3}); err != nil {
+		t.Fatal(err)
+	}
+	like := filepath.Join(dir, "node2", "config.json")
+	for _, tt := range []struct{ id, host, want string }{
+		{"node3", "127.0.0.1", "127.0.0.1:7020 127.0.0.1:7021 127.0.0.1:7022"},
+		{"node3", "", "127.0.0.1:7020 127.0.0.1:7021 127.0.0.1:7022"},
+		{"node1", "127.0.0.1:7050", "127.0.0.1:7050 127.0.0.1:7051 127.0.0.1:7052"},
+		{"node4", "127.0.0.1:7030", "127.0.0.1:7030 127.0.0.1:7031 127.0.0.1:7032"},
+		{"node4", "127.0.0.2", "127.0.0.2:7010 127.0.0.2:7011 127.0.0.2:7012"},
+		{"node4", "127.0.0.1", "node2 has the address 127.0.0.1:7010"},
+		{"node3", "127.0.0.1:7000", "node1 has the address 127.0.0.1:7000"},
+	} {
+		var c *Config
+		res, err := joinOne(like, NewNode{ID: tt.id, Host: tt.host, Out: t.TempDir()}, true)
+		if err == nil {
+			c, err = baton.Load(res.Config)
+		}
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = c.Raftify.Gossip() + " " + c.Peer.Listen + " " + c.API.Listen
+		}
+		if !strings.HasPrefix(got, tt.want) {
+			t.Errorf("%s at %q: %s, want %s", tt.id, tt.host, got, tt.want)
+		}
+	}
+}
+
+// Each machine of a second site must know the other two: any of them may form the new cluster.
+func TestJoinSeveralNodes(t *testing.T) {
+	dir := t.TempDir()
+	if _, err := baton.Init(InitOptions{Out: dir, Hosts: []string{"a", "b", "c"}}); err != nil {
+		t.Fatal(err)
+	}
+	opts := JoinOptions{Like: filepath.Join(dir, "node1", "config.json"), Nodes: []NewNode{
+		{"node4", "d", t.TempDir()}, {"node5", "e", t.TempDir()}, {"node6", "f", dir},
+	}}
+	if _, err := baton.Join(opts); !errors.Is(err, ErrNotEmpty) {
+		t.Fatalf("with a directory that is not empty: %v", err)
+	}
+	opts.Nodes[2].Out = t.TempDir() // the failed call must have left the other two empty
+	written, err := baton.Join(opts)
+	if err != nil || len(written) != 3 {
+		t.Fatal(written, err)
+	}
+	for _, res := range written {
+		n, err := baton.Open(res.Config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		peers := n.Config.Peer.Peers
+		if len(peers) != 6 {
+			t.Fatalf("%s has the peers %v", res.ID, peers)
+		}
+		for i, other := range written {
+			if peers[3+i] != (Peer{ID: other.ID, Addr: other.Peer, PublicKey: other.PublicKey}) {
+				t.Errorf("%s has %v for %s", res.ID, peers[3+i], other.ID)
+			}
 		}
 	}
 }
@@ -112,7 +189,7 @@ func TestCopiesOfAConfigKeepItsSecrets(t *testing.T) {
 			must(baton.Edit(like, func(c *Config) error { return c.Set(tt.key, tt.value) }, nil))
 			must(os.Chmod(like, tt.original))
 
-			joined, err := baton.Join(JoinOptions{Like: like, ID: "node2", Host: "10.0.0.2", Out: t.TempDir()})
+			joined, err := joinOne(like, NewNode{ID: "node2", Host: "10.0.0.2", Out: t.TempDir()}, false)
 			must(err)
 			check(joined.Config, tt.joined, joined.Needs)
 

@@ -104,7 +104,7 @@ func TestJoinWritesTheShortForm(t *testing.T) {
 	path := configFile(t)
 	defer syscall.Umask(syscall.Umask(0o077))
 	t.Setenv("BATON_KEYS_PASSPHRASE", "file:/root/passphrase")
-	res, err := baton.Join(JoinOptions{Like: path, ID: "node3", Host: "d", Replace: true, Out: t.TempDir()})
+	res, err := joinOne(path, NewNode{ID: "node3", Host: "d", Out: t.TempDir()}, true)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -67,7 +67,7 @@ func (m *machine) oldFiles(rng *rand.Rand) node.Config {
 	return oneOf(rng, m.backups[0], oneOf(rng, m.backups...)).files
 }
 
-// layout returns the files of a node at an address, with some machines as its peers, as `member layout` writes them.
+// layout returns the files of a node at an address, with some machines as its peers, as `member add` writes them.
 func layout(cfg node.Config, addr netip.Addr, peers []*machine) node.Config {
 	cfg.Peer.Peers = nil
 	cfg.Raftify.Peers = nil

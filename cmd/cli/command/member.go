@@ -14,7 +14,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/api"
 )
@@ -146,48 +145,6 @@ func tolerance(m api.Members) string {
 	return fmt.Sprintf("%d voters, %d may fail", voters, voters-m.Quorum)
 }
 
-func newMemberAddCmd(p *Program) *cobra.Command {
-	c := &memberChange{req: api.MemberRequest{Op: api.MemberAdd}}
-	cmd := c.command(p, "add --config FILE --id ID [--key HEX --addr HOST:PORT [--peer-addr HOST:PORT]]",
-		"Add a node to the cluster",
-		"add lets a new or a removed node join. Its key and addresses become part of the cluster's configuration, so "+
-			"that all\n"+
-			"nodes accept it, including those that are down now. The new node's config file must contain the node "+
-			"itself and the\n"+
-			"others (peer.peers, raftify.peer_list), and it needs the cluster's gossip key, genesis and processor "+
-			"key. The node\n"+
-			"joins as a learner, and becomes a voter when it has caught up.\n\n"+
-			"For a member or an invited node --id is enough. A node that was removed, or that a recovery has left\n"+
-			"out, needs --key again. Take the key from that machine: a config file may have one that was revoked.")
-	cmd.Example = "  baton member add --id node4 --addr 10.0.0.4:7000 " +
-		"--key $(baton key show --key node4/keys/node.json)"
-	flagset.RequireString(cmd, &c.req.ID, "id", "id of the node")
-	cmd.Flags().StringVar(&c.req.Key, "key", "", "public key of the node, 64 hex digits (baton key show)")
-	cmd.Flags().StringVar(&c.req.Addr, "addr", "", "host:port of its gossip address")
-	cmd.Flags().StringVar(&c.req.PeerAddr, "peer-addr", "",
-		"host:port of its peer address (default: the gossip address with the next port)")
-	cmd.Flags().BoolVar(&c.req.Force, "force", false,
-		"replace the key of a member that is alive, which disconnects it immediately")
-	cmd.Flags().DurationVar(&c.wait, "wait", 0, "how long to wait until the node is a voter")
-	cmd.PreRunE = func(*cobra.Command, []string) error {
-		c.req.Key = strings.ToLower(c.req.Key)
-		switch {
-		case c.req.Key == "" && (c.req.Addr != "" || c.req.PeerAddr != ""):
-			return errors.New("--addr and --peer-addr need --key, which authenticates the node")
-		case c.req.Key == "":
-			return nil
-		case c.req.Addr == "":
-			return errors.New("--key needs --addr, the node's gossip address")
-		}
-		if _, err := config.ParsePublicKey(c.req.Key); err != nil {
-			return fmt.Errorf("--key is %.80q: want a public key of 64 hex digits, see %s key show", c.req.Key,
-				p.Program)
-		}
-		return nil
-	}
-	return cmd
-}
-
 func newMemberPromoteCmd(p *Program) *cobra.Command {
 	c := &memberChange{req: api.MemberRequest{Op: api.MemberPromote}}
 	cmd := c.command(p, "promote --config FILE --id ID", "Make a learner a voter",
@@ -221,77 +178,6 @@ func newMemberRemoveCmd(p *Program) *cobra.Command {
 	flagset.RequireString(cmd, &c.req.ID, "id", "id of the member")
 	cmd.Flags().BoolVar(&c.req.Force, "force", false,
 		"also if only one voter remains, if others have not caught up, or if old blocks may be lost")
-	return cmd
-}
-
-func newMemberLayoutCmd(p *Program) *cobra.Command {
-	var (
-		opts   config.JoinOptions
-		asJSON bool
-	)
-	cmd := &cobra.Command{
-		Use: "layout --id ID --host HOST --out DIR", Short: "Write the files of a new node",
-		Args: cobra.NoArgs,
-		Long: "layout writes the directory DIR for a new node from the files of an existing one: a config, a new\n" +
-			"node key, and copies of genesis, processor key and gossip key. It does not change the cluster;\n" +
-			"it prints the command for that. Copy DIR to /etc/baton on the new host, and delete it here.\n\n" +
-			"The peers in the new config are those of the newest configuration that the existing node has\n" +
-			"stored. That node may run or not.",
-		Example: "  baton member layout --id node4 --host 10.0.0.4 --out node4",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			res, err := p.WriteNewNode(opts)
-			if err != nil {
-				return fmt.Errorf("layout: %w", err)
-			}
-			return output.Result(cmd, asJSON, res,
-				"wrote %s; unless it is for a recovery, add the node to the cluster with\n"+
-					"  %s member add --config %s --id %s --key %s --addr %s --peer-addr %s\n%s",
-				res.Config, p.Program, opts.Like, res.ID, res.PublicKey, res.Gossip, res.Peer, needsText(res))
-		},
-	}
-	addConfig(cmd, &opts.Like)
-	flagset.RequireString(cmd, &opts.ID, "id", "id of the new node (required)")
-	flagset.RequireString(cmd, &opts.Host, "host", "address or host name of the new node (required)")
-	flagset.RequireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
-	cmd.Flags().BoolVar(&opts.ReuseAddress, "reuse-address", false, "for a recovery: HOST may be that of a lost member")
-	flagset.AddJSON(cmd, &asJSON)
-	return cmd
-}
-
-func needsText(res *config.JoinResult) string {
-	return output.Lines("the new machine also needs ", res.Needs)
-}
-
-func newMemberReplaceCmd(p *Program) *cobra.Command {
-	var (
-		admin adminFlags
-		opts  config.JoinOptions
-		force bool
-	)
-	cmd := &cobra.Command{
-		Use: "replace --id ID --host HOST --out DIR", Short: "Replace the machine of a member",
-		Args: cobra.NoArgs,
-		Long: "replace checks that the cluster works without the member ID, writes the directory DIR for a new\n" +
-			"machine with the same id and a new node key, and locks the old machine out. Run it on another member.\n" +
-			"Copy DIR to /etc/baton on HOST, start the node there, and delete DIR here. The node fetches the\n" +
-			"chain, and gets the vote of the old one when it has caught up.",
-		Example: "  baton member replace --id node3 --host 10.0.0.5 --out node3",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			res, err := admin.Replace(cmd.Context(), opts, force)
-			if err != nil {
-				return err
-			}
-			return output.Result(cmd, admin.asJSON, res,
-				"the old machine of %s is locked out. Copy %s to %s on %s, and start the node there\n%s",
-				res.ID, opts.Out, p.ConfigDir(), opts.Host, needsText(res))
-		},
-	}
-	admin.add(cmd, p)
-	flagset.RequireString(cmd, &opts.ID, "id", "id of the member (required)")
-	flagset.RequireString(cmd, &opts.Host, "host", "address or host name of the new machine (required)")
-	flagset.RequireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
-	cmd.Flags().BoolVar(&force, "force", false,
-		"also if the member is healthy, during a pause, or if old blocks may be lost")
 	return cmd
 }
 

@@ -104,10 +104,7 @@ func TestOperatorsCommands(t *testing.T) {
 	other, out := ownHost(), filepath.Join(t.TempDir(), "new")
 	well("OK: ")
 	clitest.MustHave(t, refused(t, on(0, "member replace --id node3 --host "+other+" --out "+out)...), "is healthy")
-	eventually(t, "node3 is replaced", func() bool {
-		code, _, _ := baton(t, on(0, "member replace --force --id node3 --host "+other+" --out "+out)...)
-		return code == 0 || os.RemoveAll(out) != nil
-	})
+	until(t, on(0, "member replace --force --id node3 --host "+other+" --out "+out), "exit 0")
 	until(t, on(2, "status"), "REMOVED: the key of this node is refused", "exit 2")
 	stop(2)
 	until(t, on(0, "member add --id node3"), "node3", "does not answer", "exit 0")
@@ -118,10 +115,10 @@ func TestOperatorsCommands(t *testing.T) {
 	until(t, on(0, "config check"), "compared with node2, node3", "exit 0")
 
 	// The config file of node1 has no right address of another node any more. The old machine of node3 is free.
-	layout := func() {
+	writeFiles := func() {
 		t.Helper()
 		out := filepath.Join(t.TempDir(), "node4")
-		good(t, on(0, "member layout --id node4 --host "+hosts[2]+" --out "+out)...)
+		good(t, on(0, "member add --files-only --id node4 --host "+hosts[2]+" --out "+out)...)
 		text, err := os.ReadFile(filepath.Join(out, "config.json"))
 		if err != nil {
 			t.Fatal(err)
@@ -130,9 +127,9 @@ func TestOperatorsCommands(t *testing.T) {
 		clitest.MustHave(t, string(text), moved+":7000", moved+":7001", other+":7000", other+":7001", key)
 		until(t, on(1, "member list"), "key "+key)
 	}
-	layout()
+	writeFiles()
 	stop(0)
-	layout()
+	writeFiles()
 	until(t, on(0, "config check"), "compared with node2, node3", "exit 0")
 	until(t, on(0, "reinit --delete"), "is empty", "exit 0")
 	nodes[0] = start(t, confs[0])

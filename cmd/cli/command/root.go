@@ -83,7 +83,7 @@ func newRoot(p *Program) *cobra.Command {
 		flagset.Group("block", "Show, verify, export and import blocks", newBlockShowCmd(p), newBlockVerifyCmd(p),
 			newBlockExportCmd(p), newBlockImportCmd(p)),
 		flagset.Group("leader", "Show or transfer leadership", newLeaderShowCmd(p), newLeaderTransferCmd(p)),
-		flagset.Group("member", "List or change the members of the cluster", newMemberListCmd(p), newMemberLayoutCmd(p),
+		flagset.Group("member", "List or change the members of the cluster", newMemberListCmd(p),
 			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p), newMemberRekeyCmd(p),
 			newMemberRemoveCmd(p), newMemberPromoteCmd(p), newMemberLeaveCmd(p)),
 	)

@@ -200,7 +200,8 @@ func noCluster(f *Facts) api.Problem {
 	if f.Stranger != "" {
 		p := NewProblem(api.ReasonNoCluster, "waiting to join the cluster of %s, which is not in this node's config",
 			f.Stranger)
-		p.Next = "If that lasts, write new files for this machine with `baton member layout` there."
+		p.Next = "If that lasts, write new files for this machine there: with `baton member replace` if it is a " +
+			"member, and otherwise with `baton member add`."
 		return p
 	}
 	if led := those(c, func(m api.ClusterMember) bool { return Fresh(m) && m.Leader != "" }); len(led) > 0 {

@@ -8,12 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -109,32 +106,4 @@ func Votes(m api.Members, id string) bool {
 // Silent reports whether id is a member that does not answer.
 func Silent(m api.Members, id string) bool {
 	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && !x.Alive })
-}
-
-// WriteNewNode writes the files of a new node, with the members and the keys that the node of opts.Like has stored.
-func (b *Binary) WriteNewNode(opts config.JoinOptions) (*config.JoinResult, error) {
-	cfg, err := b.Load(opts.Like)
-	if err != nil {
-		return nil, err
-	}
-	like := NodeConfig(&config.Node{Config: cfg})
-	stored, err := like.PeersFile().Newest(like.DataDir, like.Peer.Peers)
-	if err != nil {
-		return nil, err
-	}
-	for _, x := range stored.Peers {
-		if x.ID == cfg.ID {
-			x.Peer, x.Gossip = like.Peer.Self().Addr, cfg.Raftify.Gossip()
-		}
-		if !x.Removed && x.Gossip != "" {
-			opts.Peers = append(opts.Peers, config.Peer{ID: x.ID, Addr: x.Peer, PublicKey: x.Key.String()})
-			opts.PeerList = append(opts.PeerList, x.Gossip)
-		}
-	}
-	if keyring.Stored(blockstore.Disk(), like.StateDir, cfg.ID) { // otherwise no passphrase is needed
-		if opts.ProcessorKey, _, err = b.PresentKeyFile(opts.Like); err != nil {
-			return nil, err
-		}
-	}
-	return b.Join(opts)
 }

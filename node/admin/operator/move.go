@@ -51,7 +51,8 @@ func (n *Node) announceMove(ctx context.Context, move *config.Move, force bool) 
 	if m.Held || c.Leader == "" || c.Leader == m.ID && health.CountVoters(c).Alive() == 1 {
 		return nil
 	}
-	return n.readmit(ctx, c, api.MemberRequest{
-		Op: api.MemberAdd, ID: move.ID, Key: move.PublicKey, Addr: move.Gossip, PeerAddr: move.Peer,
-	})
+	if err := n.TransferFrom(ctx, c, move.ID); err != nil {
+		return err
+	}
+	return n.admit(ctx, move.JoinResult, api.MemberAdd, false)
 }

@@ -11,32 +11,31 @@ import (
 )
 
 // Replace gives the place of a member to a new machine. It checks that the cluster works without the member, writes the
-// files of the new node to opts.Out, and locks the old machine out. The member must not be the node n. With force it
+// files of the new node to next.Out, and locks the old machine out. The member must not be the node n. With force it
 // may be healthy, the cluster may be paused, and old blocks may be lost.
-func (n *Node) Replace(ctx context.Context, opts config.JoinOptions, force bool) (*config.JoinResult, error) {
+func (n *Node) Replace(ctx context.Context, next config.NewNode, force bool) (*config.JoinResult, error) {
 	var own api.Status
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, &own); err != nil {
 		return nil, err
 	}
-	if own.ID == opts.ID {
-		return nil, fmt.Errorf("%s is the node of this config: run the command on another member", opts.ID)
+	if own.ID == next.ID {
+		return nil, fmt.Errorf("%s is the node of this config: run the command on another member", next.ID)
 	}
-	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error { return mayReplace(c, opts.ID, force) })
+	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error { return mayReplace(c, next.ID, force) })
 	if err != nil {
-		return nil, fmt.Errorf("%s is not replaced: %w", opts.ID, err)
+		return nil, fmt.Errorf("%s is not replaced: %w", next.ID, err)
 	}
-	opts.Replace = true
-	opts.Like = n.ConfigFile
-	res, err := n.Binary.WriteNewNode(opts)
+	if err := n.TransferFrom(ctx, c, next.ID); err != nil {
+		return nil, fmt.Errorf("%s is not replaced: %w", next.ID, err)
+	}
+	written, err := n.writeFiles(config.JoinOptions{Nodes: []config.NewNode{next}, Replace: true})
 	if err != nil {
-		return nil, fmt.Errorf("%s is not replaced: %w", opts.ID, err)
+		return nil, fmt.Errorf("%s is not replaced: %w", next.ID, err)
 	}
-	if err := n.readmit(ctx, c, api.MemberRequest{
-		Op: api.MemberReplace, ID: res.ID, Key: res.PublicKey, Addr: res.Gossip, PeerAddr: res.Peer, Force: true,
-	}); err != nil {
-		return nil, fmt.Errorf("%w; run the command again with an empty --out", err)
+	if err := n.admit(ctx, written[0], api.MemberReplace, true); err != nil {
+		return nil, discard(written, err)
 	}
-	return res, nil
+	return &written[0], nil
 }
 
 // mayReplace returns nil if the machine of a member may be locked out. A healthy member is refused without force,
@@ -52,14 +51,6 @@ func mayReplace(c *api.Cluster, id string, force bool) error {
 			"to lock it out at once", health.Name(m.ID, m.Addr))
 	}
 	return mayBeginAgain(c, id)
-}
-
-// readmit gives a member another key or other addresses. A leader transfers its leadership first.
-func (n *Node) readmit(ctx context.Context, c *api.Cluster, req api.MemberRequest) error {
-	if err := n.TransferFrom(ctx, c, req.ID); err != nil {
-		return err
-	}
-	return n.Call(ctx, http.MethodPost, "/members", req, new(api.Members))
 }
 
 // TransferFrom transfers the leadership to another voter if the member id leads.

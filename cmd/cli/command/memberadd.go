@@ -1,0 +1,159 @@
+package command
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// memberAdd is the command `member add`. Without hosts it only changes the membership.
+type memberAdd struct {
+	memberChange
+	hosts, outs []string
+	filesOnly   bool
+}
+
+func newMemberAddCmd(p *Program) *cobra.Command {
+	c := &memberAdd{memberChange: memberChange{req: api.MemberRequest{Op: api.MemberAdd}}}
+	cmd := c.command(p, "add --id ID (--host HOST --out DIR | --key HEX --addr HOST:PORT)",
+		"Add a node to the cluster",
+		"add writes the directory DIR for a new machine, and lets that machine join. DIR has a copy of this\n"+
+			"node's config, a new node key, and copies of genesis, processor key and gossip key. Copy DIR to\n"+
+			"/etc/baton on HOST, start the node there, and delete DIR here. The node joins as a learner, and\n"+
+			"becomes a voter when it has caught up. It may have the id and the address of a removed node.\n"+
+			"After an error, repeat the command. For several machines, give lists to --id, --host and --out.\n\n"+
+			"A machine that has its files already needs --key and --addr instead. Take the key from that\n"+
+			"machine: a config file may have one that was revoked. For a member or an invited node --id is enough.")
+	cmd.Example = "  baton member add --id node4 --host 10.0.0.4 --out node4\n" +
+		"  baton member add --id node4,node5 --host 127.0.0.1:7030,127.0.0.1:7040 --out node4,node5\n" +
+		"  baton member add --id node4 --addr 10.0.0.4:7000 --key $(baton key show --key node4/keys/node.json)"
+	flagset.RequireString(cmd, &c.req.ID, "id", "id of the node")
+	flags := cmd.Flags()
+	flags.StringSliceVar(&c.hosts, "host", nil,
+		"address or name of the new machine; HOST:PORT also sets the first of its ports")
+	flags.StringSliceVar(&c.outs, "out", nil, "directory to write, which must be empty or new")
+	flags.BoolVar(&c.filesOnly, "files-only", false, "write the files, but admit no node: for a second site")
+	flags.StringVar(&c.req.Key, "key", "", "public key of a node that has its files, 64 hex digits (baton key show)")
+	flags.StringVar(&c.req.Addr, "addr", "", "with --key: host:port of its gossip address")
+	flags.StringVar(&c.req.PeerAddr, "peer-addr", "",
+		"with --key: host:port of its peer address (default: the gossip address with the next port)")
+	flags.BoolVar(&c.req.Force, "force", false,
+		"with --key: replace the key of a member that is alive, which disconnects it immediately")
+	flags.DurationVar(&c.wait, "wait", 0, "without --out: how long to wait until the node is a voter")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if len(c.hosts) > 0 || len(c.outs) > 0 || c.filesOnly {
+			return c.addWithFiles(cmd)
+		}
+		if err := c.checkKey(); err != nil {
+			return err
+		}
+		return c.run(cmd)
+	}
+	return cmd
+}
+
+// checkKey checks the flags for a node that has its files.
+func (c *memberAdd) checkKey() error {
+	c.req.Key = strings.ToLower(c.req.Key)
+	switch {
+	case c.req.Key == "" && (c.req.Addr != "" || c.req.PeerAddr != ""):
+		return errors.New("--addr and --peer-addr need --key, which authenticates the node")
+	case c.req.Key == "":
+		return nil
+	case c.req.Addr == "":
+		return errors.New("--key needs --addr, the node's gossip address")
+	}
+	if _, err := config.ParsePublicKey(c.req.Key); err != nil {
+		return fmt.Errorf("--key is %.80q: want a public key of 64 hex digits, see %s key show", c.req.Key,
+			c.admin.program.Program)
+	}
+	return nil
+}
+
+// addWithFiles writes the files of the new machines, and admits them unless --files-only is set.
+func (c *memberAdd) addWithFiles(cmd *cobra.Command) (err error) {
+	for _, name := range []string{"key", "addr", "peer-addr", "force", "wait"} {
+		if cmd.Flags().Changed(name) {
+			return fmt.Errorf("--%s is for a node that has its files already: leave it out, or --host and --out", name)
+		}
+	}
+	ids := strings.Split(c.req.ID, ",")
+	if len(c.hosts) != len(ids) || len(c.outs) != len(ids) {
+		return errors.New("name one --host and one --out for each --id")
+	}
+	var nodes []config.NewNode
+	for i, id := range ids {
+		nodes = append(nodes, config.NewNode{ID: id, Host: c.hosts[i], Out: c.outs[i]})
+	}
+	var written []config.JoinResult
+	if c.filesOnly {
+		written, err = c.admin.WriteFiles(nodes)
+	} else {
+		written, err = c.admin.Add(cmd.Context(), nodes)
+	}
+	if err != nil {
+		return err
+	}
+	text := ""
+	for _, x := range written {
+		if c.filesOnly {
+			text += fmt.Sprintf("wrote %s; %s is not admitted\n", filepath.Dir(x.Config), x.ID)
+		} else {
+			text += fmt.Sprintf("%s may join. %s, and start the node there\n", x.ID, copyText(c.admin.program, &x))
+		}
+	}
+	return output.Result(cmd, c.admin.asJSON, written, "%s%s", text, needsText(&written[0]))
+}
+
+// copyText tells the operator where the files of a node belong.
+func copyText(p *Program, x *config.JoinResult) string {
+	host, _, _ := net.SplitHostPort(x.Gossip)
+	return fmt.Sprintf("Copy %s to %s on %s", filepath.Dir(x.Config), p.ConfigDir(), host)
+}
+
+func needsText(res *config.JoinResult) string {
+	return output.Lines("the new machine also needs ", res.Needs)
+}
+
+func newMemberReplaceCmd(p *Program) *cobra.Command {
+	var (
+		admin adminFlags
+		next  config.NewNode
+		force bool
+	)
+	cmd := &cobra.Command{
+		Use: "replace --id ID --host HOST --out DIR", Short: "Replace the machine of a member",
+		Args: cobra.NoArgs,
+		Long: "replace checks that the cluster works without the member ID, writes the directory DIR for a new\n" +
+			"machine with the same id and a new node key, and locks the old machine out. Run it on another member.\n" +
+			"Copy DIR to /etc/baton on HOST, start the node there, and delete DIR here. The node fetches the\n" +
+			"chain, and gets the vote of the old one when it has caught up.",
+		Example: "  baton member replace --id node3 --host 10.0.0.5 --out node3",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			res, err := admin.Replace(cmd.Context(), next, force)
+			if err != nil {
+				return err
+			}
+			return output.Result(cmd, admin.asJSON, res,
+				"the old machine of %s is locked out. %s, and start the node there\n%s",
+				res.ID, copyText(p, res), needsText(res))
+		},
+	}
+	admin.add(cmd, p)
+	flagset.RequireString(cmd, &next.ID, "id", "id of the member (required)")
+	flagset.RequireString(cmd, &next.Host, "host",
+		"address or name of the new machine; HOST:PORT also sets the first of its ports (required)")
+	flagset.RequireString(cmd, &next.Out, "out", "directory to write, which must be empty or new (required)")
+	cmd.Flags().BoolVar(&force, "force", false,
+		"also if the member is healthy, during a pause, or if old blocks may be lost")
+	return cmd
+}
