@@ -256,6 +256,19 @@ func CheckSecret(plain []byte) error {
 // WriteSecretFile creates a file of mode 0600 with data in it and syncs it. It never overwrites a file.
 func WriteSecretFile(path string, data []byte) error { return writeNew(path, data, 0o600) }
 
+// ProtectLike returns plain as it is, or encrypted with the node's passphrase if the file at path is encrypted.
+func (c *Config) ProtectLike(path string, plain []byte) ([]byte, error) {
+	model, err := c.readSecret(path)
+	if err != nil || !Encrypted(model) {
+		return plain, err
+	}
+	phrase, err := c.passphrase()
+	if err != nil {
+		return nil, err
+	}
+	return EncryptSecret(plain, phrase)
+}
+
 // ReplaceSecretFile replaces the file at path atomically by one with data, and syncs it. Mode and owner stay; a new
 // file gets mode 0600.
 func ReplaceSecretFile(path string, data []byte) error { return rewriteFile(path, data) }

@@ -73,7 +73,7 @@ func (n *Node) facts() *health.Facts {
 		id := string(m.ID)
 		link := health.Link{
 			Connected: slices.Contains(connected, id), DatagramsLost: m.DatagramsLost,
-			LargeLost: m.Alive && n.prober.LargeLost(id),
+			LargeLost: m.Alive && n.prober.LargeLost(id), OtherKey: n.link.HasOtherKey(id),
 		}
 		link.Failure, link.KeyRefused = n.link.Failure(id)
 		f.Links[id] = link
@@ -92,7 +92,7 @@ func (n *Node) Ready() error {
 	}
 	if v.Leader == "" || v.Leader == n.cfg.ID && !v.Leading {
 		if p, found := health.Find(problems, api.ReasonRemoved, api.ReasonReplaced, api.ReasonNoCluster,
-			api.ReasonNoMajority, api.ReasonNoLeader); found {
+			api.ReasonCutOff, api.ReasonNoMajority, api.ReasonNoLeader); found {
 			return fmt.Errorf("%s. %s", p.Text, p.Next)
 		}
 		return errors.New("no contact with a leader")

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/recovery"
@@ -28,20 +27,6 @@ func (n *Node) PrepareRotation(forRoot bool) (api.RotationRequest, error) {
 // voters, or with force a majority of them. It may be called on any node, and again after an error.
 func (n *Node) RotateProcessor(ctx context.Context, g block.Grant, force bool) error {
 	return n.rotation.Rotate(ctx, g, force)
-}
-
-// ErrNewNodeKey is returned by Run after [Node.UseNodeKey]. The caller reads the node's files again and makes a new
-// Node.
-var ErrNewNodeKey = errors.New("the node restarts to use its new node key")
-
-// UseNodeKey ends Run if the node has another node key than the wanted one. It returns the key of this run, and the
-// leader that has reached the node with that key.
-func (n *Node) UseNodeKey(wanted block.Key) (api.NodeKey, error) {
-	now := api.NodeKey{Key: block.KeyOf(n.cfg.Peer.Key), Leader: n.view.Load().Leader}
-	if now.Key != wanted {
-		n.base.Fail(ErrNewNodeKey)
-	}
-	return now, nil
 }
 
 // Formed returns the term in which a recovery has formed this node's cluster, 0 for the first cluster of a chain.

@@ -58,10 +58,3 @@ type RotationRequest struct {
 	// Force is content with a majority of the voters.
 	Force bool `json:"force,omitempty"`
 }
-
-// NodeKey is the body of POST /keys/node on the admin socket, with the node key that the node's files have now. The
-// answer has the key that the node runs with, and its leader.
-type NodeKey struct {
-	Key    block.Key `json:"key"`
-	Leader string    `json:"leader,omitempty"`
-}

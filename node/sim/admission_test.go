@@ -29,7 +29,7 @@ func TestOldNodeKeyAfterRecovery(t *testing.T) { mustHaveNoProblems(t, oldKeyAft
 
 func TestOldNodeKeyAfterRemove(t *testing.T) { mustHaveNoProblems(t, oldKeyAfterRemove) }
 
-// replaceNodeKey runs `member rekey` on a follower, and returns its files from before.
+// replaceNodeKey runs `member replace` without a host for a follower, and returns its files from before.
 func (p *payer) replaceNodeKey(m *machine) (old node.Config) {
 	p.t.Helper()
 	old = *m.config
@@ -38,6 +38,11 @@ func (p *payer) replaceNodeKey(m *machine) (old node.Config) {
 	m.config.Peer.Key = key
 	m.config.Peer.Peers = slices.Clone(old.Peer.Peers)
 	m.config.Peer.Peers[i].PublicKey = publicKey(key)
+	ring, err := p.machines[(i+1)%len(p.machines)].ring()
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	m.config.ProcessorKey, m.config.ProcessorKeyFrom = ring.Present()
 	req := m.addRequest()
 	req.Force = true
 	p.await("the leader admits the new key", func() bool { return p.changeMember(req) == nil })

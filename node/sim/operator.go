@@ -150,22 +150,19 @@ func (c *cluster) rekey(f *Fault, m, _ *machine) {
 	}
 }
 
-// replaceKey does what `member rekey` does.
+// replaceKey does what `member replace` does without a host. The machine keeps its directories, but cannot decrypt its
+// stored processor keys any more. Its new files have the present members, and the processor key of another member.
 func (c *cluster) replaceKey(m *machine) {
 	c.until(recoveryLimit, func() bool { return m.node() != nil })
 	l := c.copyFiles(m)
-	files := c.withNewKey(*m.config)
-	files.Peer.Peers = slices.Clone(files.Peer.Peers)
-	self := slices.IndexFunc(files.Peer.Peers, func(p peer.Peer) bool { return p.ID == m.id })
-	files.Peer.Peers[self].PublicKey = publicKey(files.Peer.Key)
+	files := layout(c.withNewKey(*m.config), m.addr, c.machines)
 	c.halt(m)
 	m.kill(false) // another fault may have restarted it meanwhile
-	ring, err := m.ring()
-	if err == nil {
-		_, err = ring.CopyFor(files.Peer.Key)
-	}
-	if err != nil {
-		c.problem("copy the keys of %s: %v", m.id, err)
+	other := c.machines[(slices.Index(c.machines, m)+1)%len(c.machines)]
+	if ring, err := other.ring(); err != nil {
+		c.problem("read the keys of %s: %v", other.id, err)
+	} else {
+		files.ProcessorKey, files.ProcessorKeyFrom = ring.Present()
 	}
 	*m.config = files
 	c.admit(m)

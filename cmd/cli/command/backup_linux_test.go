@@ -159,7 +159,8 @@ func TestRestoreAfterChangesOfKeys(t *testing.T) {
 	until(t, old.on(0, "key rotate-processor --request "+request), "exit 0")
 	good(t, "key", "grant", "--key", old.dir+"/roots/root1.json", request)
 	until(t, old.on(0, "key rotate-processor --grant "+request), "exit 0")
-	until(t, old.on(2, "member rekey"), "exit 0")
+	old.replaceKey(0, 2, "")
+	until(t, old.on(2, "status"), ": 3 of 3 voters")
 	old.pay()
 	old.backUp(p, 1)
 	old.backUp(p, 0)
@@ -168,8 +169,8 @@ func TestRestoreAfterChangesOfKeys(t *testing.T) {
 	}
 	old.pay()
 	last := old.backUp(p, 2)
-	rekeyed := good(t, "key", "show", "--key", old.file(2, "keys/node.json"))
-	clitest.MustHave(t, good(t, "backup", "verify", "--from", old.store, "--key", old.key), last.Archive, rekeyed[:16])
+	newKey := good(t, "key", "show", "--key", old.file(2, "keys/node.json"))
+	clitest.MustHave(t, good(t, "backup", "verify", "--from", old.store, "--key", old.key), last.Archive, newKey[:16])
 	old.stop()
 
 	// One old node is left. It has no leader, and the id of a new node.

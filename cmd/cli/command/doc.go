@@ -24,9 +24,9 @@
 //	config               the files of new clusters and nodes, and key files
 //	node/client          transactions and reads through the API
 //
-// There are two exceptions. The commands backup, restore, recover and `member rekey`, and exports to an object store,
-// have their steps in this package. And `baton run` (run*.go) is the node's process itself: it sets up the log, the
-// signals and the garbage collector, and reports to the supervisor (cmd/internal/supervise).
+// There are two exceptions. The commands backup, restore and recover, and exports to an object store, have their steps
+// in this package. And `baton run` (run*.go) is the node's process itself: it sets up the log, the signals and the
+// garbage collector, and reports to the supervisor (cmd/internal/supervise).
 //
 // # Output
 //

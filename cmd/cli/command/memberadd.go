@@ -131,29 +131,40 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 		force bool
 	)
 	cmd := &cobra.Command{
-		Use: "replace --id ID --host HOST --out DIR", Short: "Replace the machine of a member",
+		Use: "replace --id ID [--host HOST] --out DIR", Short: "Replace the machine or the node key of a member",
 		Args: cobra.NoArgs,
-		Long: "replace checks that the cluster works without the member ID, writes the directory DIR for a new\n" +
-			"machine with the same id and a new node key, and locks the old machine out. Run it on another member.\n" +
-			"Copy DIR to /etc/baton on HOST, start the node there, and delete DIR here. The node fetches the\n" +
-			"chain, and gets the vote of the old one when it has caught up.",
-		Example: "  baton member replace --id node3 --host 10.0.0.5 --out node3",
+		Long: "replace checks that the cluster works without the member ID, writes the directory DIR with a new\n" +
+			"node key for that id, and locks the old key out. Run it on another member: DIR gets a copy of that\n" +
+			"member's config. Copy DIR to /etc/baton on the machine, start the node there, and delete DIR here.\n\n" +
+			"With --host the files are for a new machine. Its node fetches the chain, and gets the vote of the\n" +
+			"old one when it has caught up. Without --host the member keeps its addresses, its data directory\n" +
+			"and its vote.",
+		Example: "  baton member replace --id node3 --host 10.0.0.5 --out node3\n" +
+			"  baton member replace --id node3 --out node3",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			res, err := admin.Replace(cmd.Context(), next, force)
 			if err != nil {
 				return err
 			}
-			return output.Result(cmd, admin.asJSON, res,
-				"the old machine of %s is locked out. %s, and start the node there\n%s",
-				res.ID, copyText(p, res), needsText(res))
+			text := fmt.Sprintf("the old machine of %s is locked out. %s, and start the node there\n%s",
+				res.ID, copyText(p, &res.JoinResult), needsText(&res.JoinResult))
+			if next.Host == "" {
+				text = fmt.Sprintf("the old key of %s is locked out. %s, and restart the node there\n",
+					res.ID, copyText(p, &res.JoinResult))
+			}
+			if res.Stalls {
+				text += "The chain stalls until then. Keep the data directory of that node: the majority needs it\n"
+			}
+			return output.Result(cmd, admin.asJSON, res, "%s", text)
 		},
 	}
 	admin.add(cmd, p)
 	flagset.RequireString(cmd, &next.ID, "id", "id of the member (required)")
-	flagset.RequireString(cmd, &next.Host, "host",
-		"address or name of the new machine; HOST:PORT also sets the first of its ports (required)")
+	cmd.Flags().StringVar(&next.Host, "host", "",
+		"address or name of the new machine; HOST:PORT also sets the first of its ports")
 	flagset.RequireString(cmd, &next.Out, "out", "directory to write, which must be empty or new (required)")
 	cmd.Flags().BoolVar(&force, "force", false,
-		"also if the member is healthy, during a pause, or if old blocks may be lost")
+		"also if the member is healthy, during a pause, or if old blocks may be lost;\n"+
+			"without --host also if the chain stalls until the member has restarted")
 	return cmd
 }

@@ -1,8 +1,10 @@
 package command
 
 import (
+	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -69,4 +71,89 @@ func TestFailedAddLeavesNoFiles(t *testing.T) {
 	long := strings.Repeat("abcdefghi.", 25) + "org"
 	clitest.MustHave(t, refused(t, s.on(0, "member add --id node2 --out "+out+" --host "+long)...), "may be repeated")
 	until(t, s.on(0, "member add --id node2 --out "+out+" --host "+ownHost()), "node2 may join", "exit 0")
+}
+
+// replaceKey runs `member replace` without a host for node i on the node at, copies the new files over those of node i,
+// and restarts it. The command must print parts.
+func (s *site) replaceKey(at, i int, flags string, parts ...string) {
+	s.t.Helper()
+	s.writeNewKey(at, i, flags, parts...)
+	s.startAgain(i)
+}
+
+// writeNewKey is replaceKey, but leaves node i stopped.
+func (s *site) writeNewKey(at, i int, flags string, parts ...string) {
+	s.t.Helper()
+	out := s.t.TempDir()
+	command := fmt.Sprintf("member replace --id node%d --out %s %s", i+1, out, flags)
+	until(s.t, s.on(at, command), append(parts, "is locked out", "exit 0")...)
+	s.must(exec.CommandContext(s.t.Context(), "cp", "-pR", out+"/.", s.file(i, "")).Run())
+	s.stopNode(i)
+}
+
+// All nodes get new keys after a rotation. Then node1 loses both of its directories, and its config file has only the
+// old keys of the others.
+func TestLostDiskAfterNewNodeKeys(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 3)
+	for i := range s.hosts {
+		s.must(os.MkdirAll(s.file(i, "state"), 0o700))
+		s.set(i, "state_dir", "state")
+	}
+	s.start()
+	s.pay()
+	until(t, s.on(0, "key rotate-processor"), "exit 0")
+	for i := range s.hosts {
+		s.replaceKey((i+1)%3, i, "")
+		until(t, s.on(i, "status"), "OK: 3 of 3 voters")
+	}
+	s.pay()
+
+	s.stopNode(0)
+	s.must(errors.Join(os.RemoveAll(s.file(0, "data")), os.RemoveAll(s.file(0, "state")),
+		os.Mkdir(s.file(0, "state"), 0o700)))
+	s.startAgain(0)
+	until(t, s.on(0, "status"), "CUT OFF", "only outdated keys", "member replace --id node1 --out", "exit 2")
+	if _, out, _ := baton(t, s.on(0, "status")...); strings.Contains(out, "bootstrap") ||
+		strings.Contains(out, "restore") {
+		t.Errorf("wrong advice:\n%s", out)
+	}
+	s.replaceKey(1, 0, "")
+	until(t, s.on(0, "status"), "OK: 3 of 3 voters")
+	s.pay()
+	s.wantPaid(3)
+}
+
+// While node3 is down, the majority needs each of the other two. Both get new keys, and keep their votes. Then node3
+// returns, and its data directory has only their old keys.
+func TestNewNodeKeysWithAVoterDown(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 3)
+	s.start()
+	until(t, s.on(0, "status"), "OK: 3 of 3 voters")
+	until(t, s.on(0, "key rotate-processor"), "exit 0")
+	s.stopNode(2)
+	until(t, s.on(0, "status"), "WARNING: 2 of 3 voters")
+	replace := "member replace --id node2 --out " + t.TempDir()
+	until(t, s.on(0, replace), "use --force if the chain may stall", "exit 1")
+	until(t, s.on(0, replace+" --force --host "+ownHost()), "working voters without it: 1", "exit 1")
+	for i := range 2 {
+		s.replaceKey(1-i, i, "--force", "The chain stalls")
+		s.pay()
+		key := strings.TrimSpace(good(t, "key", "show", "--key", s.file(i, "keys/node.json")))
+		until(t, s.on(1-i, "member list"), key)
+	}
+
+	s.startAgain(2)
+	until(t, s.on(2, "status"), "CUT OFF", "only outdated keys", "member replace --id node3 --out", "exit 2")
+	s.writeNewKey(0, 2, "")
+	s.must(os.Remove(s.file(2, "node3.peers.json")))
+	until(t, s.on(2, "reinit"), "is empty", "exit 0")
+	s.startAgain(2)
+	until(t, s.on(2, "status"), "OK: 3 of 3 voters")
+	s.wantPaid(2)
 }

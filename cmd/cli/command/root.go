@@ -84,7 +84,7 @@ func newRoot(p *Program) *cobra.Command {
 			newBlockExportCmd(p), newBlockImportCmd(p)),
 		flagset.Group("leader", "Show or transfer leadership", newLeaderShowCmd(p), newLeaderTransferCmd(p)),
 		flagset.Group("member", "List or change the members of the cluster", newMemberListCmd(p),
-			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p), newMemberRekeyCmd(p),
+			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p),
 			newMemberRemoveCmd(p), newMemberPromoteCmd(p), newMemberLeaveCmd(p)),
 	)
 	addTo(root, GroupTroubleshooting, newDoctorCmd(p), newReinitCmd(p),

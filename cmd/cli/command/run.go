@@ -95,11 +95,8 @@ func newRunCmd(p *Program) *cobra.Command {
 			}
 			cmd.SetContext(parent.Context(cmd.Context()))
 			for err == nil && cmd.Context().Err() == nil {
-				switch err = p.runNode(cmd, file, n, parent, traceFile, hangups); {
-				case errors.Is(err, recovery.ErrStandby):
+				if err = p.runNode(cmd, file, n, parent, traceFile, hangups); errors.Is(err, recovery.ErrStandby) {
 					n, err = p.standBy(cmd, file, parent)
-				case errors.Is(err, node.ErrNewNodeKey):
-					n, err = p.OpenNode(file)
 				}
 			}
 			return err
@@ -354,8 +351,7 @@ func (p *Program) report(ctx context.Context, parent *supervise.Parent, s Node) 
 		case <-ctx.Done():
 			// In these cases the service goes on.
 			cause := context.Cause(ctx)
-			if !errors.Is(cause, recovery.ErrStandby) && !errors.Is(cause, node.ErrNewNodeKey) &&
-				!restarts(parent, cause) {
+			if !errors.Is(cause, recovery.ErrStandby) && !restarts(parent, cause) {
 				_ = parent.Stopping()
 			}
 			return

@@ -55,6 +55,8 @@ type Link struct {
 	// KeyRefused is set if the member has refused the key of this node, and Failure has the last error of the link.
 	KeyRefused bool
 	Failure    string
+	// OtherKey is set if the node at the address of the member has another key than this node knows for it.
+	OtherKey bool
 	// DatagramsLost is set if its messages arrive only over TCP, and LargeLost if only small packets pass.
 	DatagramsLost, LargeLost bool
 }
@@ -138,11 +140,35 @@ func (e *Examiner) wait(f *Facts, now time.Time) (api.Problem, bool) {
 	case len(refusing) > 0 && waited >= patience:
 		return NewProblem(api.ReasonRemoved, "the key of this node is refused by %s: this node was removed or "+
 			"replaced, or is not added yet", names(refusing)), true
-	case c.ConfigVersion == 0:
+	}
+	if p, outdated := outdatedKeys(f); outdated {
+		return p, true
+	}
+	if c.ConfigVersion == 0 {
 		return noCluster(f), true
 	}
 	p := leaderless(c)
 	p.Text = "no contact with a leader: " + p.Text
+	return p, true
+}
+
+// outdatedKeys returns the problem of a node whose peers have all got new keys while it was away, or since its config
+// file was written. Such a node trusts no member that could give it the new keys (PROTOCOL K8).
+func outdatedKeys(f *Facts) (api.Problem, bool) {
+	c := f.Cluster
+	others := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].OtherKey })
+	connected := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].Connected })
+	if len(others) == 0 || len(connected) > 0 {
+		return api.Problem{}, false
+	}
+	// A minority with other keys has no leader. It is more likely that these nodes still run with their old files.
+	if c.ConfigVersion > 0 && len(others) < c.Quorum {
+		return api.Problem{}, false
+	}
+	p := NewProblem(api.ReasonCutOff, "this node has only outdated keys of its peers: it does not know the keys of %s",
+		names(others))
+	p.Next = fmt.Sprintf("If `baton status` on those machines shows a leader, write new files for this node there: "+
+		"`baton member replace --id %s --out DIR`. See \"A node has outdated keys\" in KEYS.md.", c.Node)
 	return p, true
 }
 

@@ -163,3 +163,25 @@ func TestMayStopDamaged(t *testing.T) {
 		t.Error(text)
 	}
 }
+
+// The keys of a node are outdated only if it reaches no peer, and the nodes with other keys may have a leader.
+func TestOutdatedKeys(t *testing.T) {
+	other := Link{OtherKey: true}
+	for name, tt := range map[string]struct {
+		version  uint64
+		links    map[string]Link
+		outdated bool
+	}{
+		"empty directory":    {0, map[string]Link{"n1": other}, true},
+		"one peer is known":  {0, map[string]Link{"n1": other, "n3": {Connected: true}}, false},
+		"all peers are down": {0, nil, false},
+		"majority":           {1, map[string]Link{"n1": other, "n3": other, "n4": other}, true},
+		"minority":           {1, map[string]Link{"n1": other, "n3": other}, false},
+	} {
+		f := &Facts{Cluster: five(), Links: tt.links}
+		f.Cluster.Leader, f.Cluster.ConfigVersion = "", tt.version
+		if _, outdated := outdatedKeys(f); outdated != tt.outdated {
+			t.Errorf("%s: outdated is %v", name, outdated)
+		}
+	}
+}

@@ -4,16 +4,29 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 )
 
-// Replace gives the place of a member to a new machine. It checks that the cluster works without the member, writes the
-// files of the new node to next.Out, and locks the old machine out. The member must not be the node n. With force it
-// may be healthy, the cluster may be paused, and old blocks may be lost.
-func (n *Node) Replace(ctx context.Context, next config.NewNode, force bool) (*config.JoinResult, error) {
+// Replacement is the result of [Node.Replace].
+type Replacement struct {
+	config.JoinResult
+	// Stalls is true if the majority needs the member. The chain then waits until the member runs with its new files
+	// and its old data directory.
+	Stalls bool `json:"stalls,omitempty"`
+}
+
+// Replace gives a member new files with a new node key. It checks that the cluster works without the member, writes the
+// files to next.Out, and locks the old key out. The member must not be the node n.
+//
+// With next.Host the files are for a new machine. With force the old one may be healthy, the cluster may be paused, and
+// old blocks may be lost. Without next.Host the member keeps its machine and its data directory, and so its vote. Then
+// force also allows a member that the majority needs.
+func (n *Node) Replace(ctx context.Context, next config.NewNode, force bool) (*Replacement, error) {
 	var own api.Status
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, &own); err != nil {
 		return nil, err
@@ -21,40 +34,73 @@ func (n *Node) Replace(ctx context.Context, next config.NewNode, force bool) (*c
 	if own.ID == next.ID {
 		return nil, fmt.Errorf("%s is the node of this config: run the command on another member", next.ID)
 	}
-	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error { return mayReplace(c, next.ID, force) })
-	if err != nil {
-		return nil, fmt.Errorf("%s is not replaced: %w", next.ID, err)
+	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error { return mayReplace(c, next, force) })
+	if err == nil {
+		err = n.transferFrom(ctx, c, next.ID)
 	}
-	if err := n.TransferFrom(ctx, c, next.ID); err != nil {
+	if err != nil {
 		return nil, fmt.Errorf("%s is not replaced: %w", next.ID, err)
 	}
 	written, err := n.writeFiles(config.JoinOptions{Nodes: []config.NewNode{next}, Replace: true})
 	if err != nil {
 		return nil, fmt.Errorf("%s is not replaced: %w", next.ID, err)
 	}
-	if err := n.admit(ctx, written[0], api.MemberReplace, true); err != nil {
+	res := &Replacement{JoinResult: written[0], Stalls: health.MayStop(c, next.ID) != nil}
+	if res.Stalls {
+		return res, n.admitNeededVoter(ctx, res.JoinResult)
+	}
+	if err := n.admit(ctx, res.JoinResult, api.MemberReplace, true); err != nil {
 		return nil, discard(written, err)
 	}
-	return &written[0], nil
+	return res, nil
 }
 
-// mayReplace returns nil if the machine of a member may be locked out. A healthy member is refused without force,
-// because its id was probably a mistake.
-func mayReplace(c *api.Cluster, id string, force bool) error {
-	m, known := MemberOf(c, id)
-	if known && force && (!m.Voter || health.MayStop(c, m.ID) == nil) {
+// mayReplace returns nil if the key of a member may be locked out. A new machine for a healthy member is refused
+// without force, because its id was probably a mistake.
+func mayReplace(c *api.Cluster, next config.NewNode, force bool) error {
+	m, known := MemberOf(c, next.ID)
+	needed := health.MayStop(c, next.ID)
+	if known && force && needed == nil {
 		return nil
 	}
-	healthy := m.Alive && health.Fresh(m) && m.Ready && !m.Stopping && len(m.Problems) == 0
-	if healthy && !force {
-		return fmt.Errorf("%s answers and is healthy: check --id; stop that node first, or use --force "+
-			"to lock it out at once", health.Name(m.ID, m.Addr))
+	// The vote belongs to the data directory and not to the key, so this member votes again after its restart.
+	keepsVote := next.Host == "" && m.Alive && !m.Empty && c.Leader != ""
+	if keepsVote && needed != nil {
+		if force {
+			return nil
+		}
+		return fmt.Errorf("%w; use --force if the chain may stall until %s runs with its new files", needed, m.ID)
 	}
-	return mayBeginAgain(c, id)
+	healthy := m.Alive && health.Fresh(m) && m.Ready && !m.Stopping && len(m.Problems) == 0
+	if healthy && next.Host != "" && !force {
+		return fmt.Errorf("%s answers and is healthy: check --id; stop that node first, or use --force "+
+			"to lock it out at once. For a new key on the same machine, leave out --host", health.Name(m.ID, m.Addr))
+	}
+	return mayBeginAgain(c, next.ID)
 }
 
-// TransferFrom transfers the leadership to another voter if the member id leads.
-func (n *Node) TransferFrom(ctx context.Context, c *api.Cluster, id string) error {
+// admitNeededVoter replaces the key of a voter that the majority needs. The leader applies the new configuration at
+// once, but only that voter can complete the majority for it, with its new key. So the request usually ends with an
+// error, and the files must stay: without them the cluster would have lost its majority.
+func (n *Node) admitNeededVoter(ctx context.Context, x config.JoinResult) error {
+	err := n.admit(ctx, x, api.MemberAdd, true) // the leader refuses MemberReplace for such a voter
+	if err == nil {
+		return nil
+	}
+	if admin.Rejected(err) {
+		return discard([]config.JoinResult{x}, err)
+	}
+	var own api.Status
+	_ = n.Call(ctx, http.MethodGet, "/status", nil, &own) // without an answer the outcome stays unknown
+	if slices.ContainsFunc(own.Members, func(m api.Member) bool { return m.PublicKey == x.PublicKey }) {
+		return nil
+	}
+	return fmt.Errorf("%w; if `%s member list` shows the key %s on any member, start %s with the new files, and "+
+		"otherwise repeat the command with another --out", err, n.Binary.Program, x.PublicKey, x.ID)
+}
+
+// transferFrom transfers the leadership to another voter if the member id leads.
+func (n *Node) transferFrom(ctx context.Context, c *api.Cluster, id string) error {
 	if c.Leader != id {
 		return nil
 	}

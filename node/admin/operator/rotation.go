@@ -48,23 +48,18 @@ func (n *Node) RotateProcessor(ctx context.Context, req api.RotationRequest) (ap
 	return keys, nil
 }
 
-// OpenKeyRing loads the files of a processor, and its processor keys.
-func (b *Binary) OpenKeyRing(configFile string) (*config.Node, *keyring.Ring, error) {
-	files, err := b.Open(configFile)
-	if err != nil {
-		return nil, nil, err
-	}
-	if files.Config.Replica() {
-		return nil, nil, fmt.Errorf("%s is a replica and has no keys: use the config of a processor", files.Config.ID)
-	}
-	ring, err := keyring.Open(NodeConfig(files).KeyRing())
-	return files, ring, err
-}
-
 // PresentKeyFile returns the content of a file with the newest processor key of a node, and the public key. The content
 // is encrypted if the node's own file is.
 func (b *Binary) PresentKeyFile(configFile string) ([]byte, block.Key, error) {
-	files, ring, err := b.OpenKeyRing(configFile)
+	files, err := b.Open(configFile)
+	if err != nil {
+		return nil, block.Key{}, err
+	}
+	if files.Config.Replica() {
+		return nil, block.Key{}, fmt.Errorf("%s is a replica and has no keys: use the config of a processor",
+			files.Config.ID)
+	}
+	ring, err := keyring.Open(NodeConfig(files).KeyRing())
 	if err != nil {
 		return nil, block.Key{}, err
 	}

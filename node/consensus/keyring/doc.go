@@ -29,5 +29,5 @@
 //
 // # Limits
 //
-// Every member gets every key. A machine with a stolen node key must be removed or rekeyed before a rotation.
+// Every member gets every key. A machine with a stolen node key must be removed or replaced before a rotation.
 package keyring

@@ -3,7 +3,6 @@ package keyring
 import (
 	"crypto/aes"
 	"crypto/cipher"
-	"crypto/ed25519"
 	"crypto/hkdf"
 	"crypto/sha256"
 	"encoding/hex"
@@ -21,8 +20,8 @@ import (
 
 const filePurpose = "baton/keyring/v1"
 
-// Path returns the path of the file. Each node key has a file of its own, so a change of the node key never overwrites
-// the only copy of the processor keys.
+// Path returns the path of the file. Each node key has a file of its own, so a node that gets a new key starts without
+// a file, instead of failing on one that it cannot decrypt.
 func (c *Config) Path() string {
 	return filepath.Join(c.Dir, fmt.Sprintf("%s.%.8s.keys", c.ID, block.KeyOf(c.NodeKey).String()))
 }
@@ -101,12 +100,4 @@ func (c *Config) write(now *content) error {
 		return fmt.Errorf("store the processor keys: %w", err)
 	}
 	return nil
-}
-
-// CopyFor writes the keys into the file for another node key, and returns its path. A node needs that before it changes
-// its node key, because the new key cannot open the old file.
-func (r *Ring) CopyFor(nodeKey ed25519.PrivateKey) (string, error) {
-	next := r.cfg
-	next.NodeKey = nodeKey
-	return next.Path(), next.write(r.now.Load())
 }

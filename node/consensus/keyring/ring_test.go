@@ -65,14 +65,9 @@ func TestFileIsForOneNodeKey(t *testing.T) {
 	if _, err := Open(other); err == nil || !strings.Contains(err.Error(), other.Path()) {
 		t.Errorf("with another node key: %v", err)
 	}
-	if _, err := r.CopyFor(other.NodeKey); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []Config{cfg, other} {
-		again := open(t, c)
-		if present, from := again.Present(); !present.Equal(key(2)) || from != 20 || again.Key(public(3)) == nil {
-			t.Errorf("read again: %s from %d", block.KeyOf(present), from)
-		}
+	again := open(t, cfg)
+	if present, from := again.Present(); !present.Equal(key(2)) || from != 20 || again.Key(public(3)) == nil {
+		t.Errorf("read again: %s from %d", block.KeyOf(present), from)
 	}
 }
 

@@ -276,8 +276,5 @@ func (*Replica) PrepareRotation(bool) (api.RotationRequest, error) {
 // RotateProcessor implements server.AdminBackend.
 func (*Replica) RotateProcessor(context.Context, block.Grant, bool) error { return notMember() }
 
-// UseNodeKey implements server.AdminBackend.
-func (*Replica) UseNodeKey(block.Key) (api.NodeKey, error) { return api.NodeKey{}, notMember() }
-
 // CancelUpgrade implements server.AdminBackend.
 func (*Replica) CancelUpgrade(context.Context) error { return notMember() }

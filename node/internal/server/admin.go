@@ -52,7 +52,6 @@ func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 		{method: http.MethodGet, path: "/keys", handle: a.getKeys},
 		{method: http.MethodPost, path: "/keys/prepare", handle: a.postPrepare},
 		{method: http.MethodPost, path: "/keys/rotate", handle: a.postRotate},
-		{method: http.MethodPost, path: "/keys/node", handle: a.postNodeKey},
 		{method: http.MethodGet, path: "/upgrade", handle: a.getUpgrade},
 		{method: http.MethodPost, path: "/upgrade", pool: one, handle: a.postUpgrade},
 		{method: http.MethodPost, path: "/upgrade/rehearse", pool: fairshare.NewPool(1), handle: a.postRehearsal},

@@ -108,8 +108,6 @@ type AdminBackend interface {
 	// majority. An [*api.Error] names the reason of a refusal.
 	PrepareRotation(forRoot bool) (api.RotationRequest, error)
 	RotateProcessor(ctx context.Context, g block.Grant, force bool) error
-	// UseNodeKey restarts the node if it runs with another node key. It returns the key of this run.
-	UseNodeKey(wanted block.Key) (api.NodeKey, error)
 	// Reload reads the node's config again and applies the changes that need no restart. After an error nothing has
 	// changed; an [*api.Error] names the reason.
 	Reload(ctx context.Context) (api.Reloaded, error)

@@ -168,8 +168,6 @@ func (b *backend) PrepareRotation(bool) (api.RotationRequest, error) {
 
 func (b *backend) RotateProcessor(context.Context, block.Grant, bool) error { return nil }
 
-func (b *backend) UseNodeKey(block.Key) (api.NodeKey, error) { return api.NodeKey{}, nil }
-
 func (b *backend) Latest(context.Context) block.Height {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -43,13 +43,3 @@ func (a *Admin) postRotate(w http.ResponseWriter, r *http.Request) error {
 	a.log.Info().Stringer("key", req.Grant.PublicKey).Msg("processor key replaced on request")
 	return a.getKeys(w, r)
 }
-
-// postNodeKey answers POST /keys/node.
-func (a *Admin) postNodeKey(w http.ResponseWriter, r *http.Request) error {
-	var req api.NodeKey
-	if err := a.readJSON(w, r, &req); err != nil {
-		return err
-	}
-	now, err := a.backend.UseNodeKey(req.Key)
-	return a.router.reply(w, now, err)
-}

@@ -110,6 +110,17 @@ func (l *Link) Failure(id string) (text string, keyRefused bool) {
 	return r.failure.Error(), strings.HasSuffix(r.failure.Error(), "remote error: tls: bad certificate")
 }
 
+// HasOtherKey reports whether the newest attempt to connect to a peer has met another key than the configured one.
+func (l *Link) HasOtherKey(id string) bool {
+	r, err := l.remote(id, nil)
+	if err != nil {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return errors.Is(r.failure, errWrongKey)
+}
+
 // Reached returns the address at which a peer has last proved its key to a dial of this link, or "".
 func (l *Link) Reached(id string) string {
 	l.mu.Lock()

@@ -238,6 +238,3 @@ func (e *Etcd) PrepareRotation(bool) (api.RotationRequest, error) {
 
 // RotateProcessor implements server.AdminBackend.
 func (e *Etcd) RotateProcessor(context.Context, block.Grant, bool) error { return errNotOffered }
-
-// UseNodeKey implements server.AdminBackend.
-func (e *Etcd) UseNodeKey(block.Key) (api.NodeKey, error) { return api.NodeKey{}, errNotOffered }
