@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/consensus/replication"
@@ -95,11 +96,20 @@ const (
 	askGenesisEvery = 100 * time.Millisecond
 )
 
-// AskGenesis asks the peers for block 0 over a link of its own, which serves no requests. A program without the code of
-// the chain's first version cannot make it. Other nodes with another genesis.json are found later, by
+// AskGenesis asks the peers for block 0 over a link of its own, which serves no requests of members. A program without
+// the code of the chain's first version cannot make it. Other nodes with another genesis.json are found later, by
 // cluster.GenesisCheck.
 func (o *otherMembers) AskGenesis() (*block.Block, error) {
-	link, err := peer.New(o.cfg.Peer, peer.NoopHandler{}, o.base.Logger("peer"))
+	cfg := o.cfg.Peer
+	if o.store.Election() == nil {
+		// In a recovery the only node with block 0 is stopped, and needs the answer of this one first (PROTOCOL F1).
+		agent, err := recovery.NewAgent(o.cfg.recovery(o.ex, o.keys), o.store, nil)
+		if err != nil {
+			return nil, err
+		}
+		cfg.Shared = agent.Protocol()
+	}
+	link, err := peer.New(cfg, peer.NoopHandler{}, o.base.Logger("peer"))
 	if err != nil {
 		return nil, fmt.Errorf("peer link: %w", err)
 	}
@@ -119,7 +129,8 @@ func (o *otherMembers) AskGenesis() (*block.Block, error) {
 		if !wait.Sleep(ctx, askGenesisEvery) {
 			return nil, fmt.Errorf(
 				"%w: this program has %s, and the chain begins with %s, so this node needs block 0 of another "+
-					"one, and none has answered for %v: start the others first, and add this node with `member add`",
+					"one, and none has answered for %v: start the others first, and add this node with `member add`; "+
+					"in a recovery, go on with `recover start` while this node waits",
 				chain.ErrNoCode, strings.Join(o.ex.CodeVersions(), ", "), o.cfg.Genesis.ChainVersion, askGenesisFor)
 		}
 	}

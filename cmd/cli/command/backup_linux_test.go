@@ -141,8 +141,12 @@ func (s *site) recoverAll(p *Program, flags ...string) {
 	s.t.Helper()
 	for i := 1; i < len(s.hosts); i++ {
 		s.startNode(i, flags...)
-		awaitStatus(s.t, at(s.hosts[i]), "the node answers", func(api.Status) bool { return true })
 	}
+	eventually(s.t, "the other nodes answer", func() bool {
+		return !slices.ContainsFunc(s.hosts[1:], func(host string) bool {
+			return !strings.Contains(clitest.Good(s.t, p, s.on(0, "recover show")...), host+":7001  node")
+		})
+	})
 	clitest.MustHave(s.t, clitest.Good(s.t, p, s.recoverCommand(0)...), "was formed by node1")
 	s.startNode(0, flags...)
 }

@@ -49,7 +49,7 @@ type Member interface {
 type Agent struct {
 	cfg      Config
 	store    *blockstore.Store
-	member   Member // nil in a Standby
+	member   Member // nil while no node runs
 	client   *client
 	changed  chan struct{}           // holds one element after a change of state
 	stored   atomic.Pointer[keyList] // see keys
@@ -70,7 +70,8 @@ type sighting struct {
 	at time.Time
 }
 
-// NewAgent returns the agent of a node. It returns [ErrStandby] if the node must not run.
+// NewAgent returns the agent of a node. It returns [ErrStandby] if the node must not run. With a nil member
+// the agent only answers for a node that cannot start yet.
 func NewAgent(cfg Config, store *blockstore.Store, member Member) (*Agent, error) {
 	a, err := newAgent(cfg, store)
 	if err != nil {
