@@ -34,7 +34,7 @@ type Batch struct {
 	// Recovery is the opaque state of package node/admin/recovery.
 	Recovery []byte
 	// Recertify replaces the certificates of all blocks that are committed now by certificates of this term. It is for
-	// the initial members of a recovered cluster, whose blocks have certificates of another cluster or none.
+	// the first member of a recovered cluster, whose blocks have certificates of another cluster or none.
 	Recertify uint64
 	// NoSync skips the fdatasync. done is called when the batch is applied, and a crash may lose the batch together
 	// with everything after it. The next synced batch makes it durable. A NoSync batch that has only Commit, Signed and

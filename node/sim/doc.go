@@ -27,12 +27,12 @@
 // these runs have recoveries: from any set of survivors, stale copies, archives and replicas, and beside the old
 // cluster. They also restore two machines at once from snapshots, and add a removed member again with its directory.
 //
-// With -thief the acts of an operator follow each other ([DrawThiefPlan]): rekey, remove and add, rotations, old config
-// files, old backups, recoveries from backups, and a second site. A thief copies all files of a machine before its node
-// key is revoked, and keeps them. He dials all machines with these keys and asks for processor keys, runs nodes, also
-// at the address of the real one, and recovers a cluster of his own. No leader may admit or answer him, he may get no
-// newer processor key, and `recover keep` must end each halt that he causes. A copy is given up only if a recovery has
-// no survivor that knows of its revocation, and a remaining machine has its key.
+// With -thief the acts of an operator follow each other ([DrawThiefPlan]): new node keys, remove and add, rotations,
+// old config files, old backups, recoveries from backups, and a second site. A thief copies all files of a machine
+// before its node key is revoked, and keeps them. He dials all machines with these keys and asks for processor keys,
+// runs nodes, also at the address of the real one, and recovers a cluster of his own. No leader may admit or answer
+// him, he may get no newer processor key, and `recover keep` must end each halt that he causes. A copy is given up only
+// if a recovery has no survivor that knows of its revocation, and a remaining machine has its key.
 //
 // With -dated the application stores the date, which changes while nodes are down ([DrawDatedPlan]).
 //

@@ -31,7 +31,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} stands by"
-          description: "A recovery or a second history keeps the node from running. Run `baton recover show`."
+          description: "A second cluster of the chain keeps the node from running. Run `baton recover show`."
 
       # The chain has lost blocks, or has begun again.
       - alert: BatonHeightFell

@@ -117,14 +117,16 @@ export class Cluster {
     node.process = null;
   }
 
-  // recover forms a new cluster of all nodes. Its terms have ten digits.
-  async recover() {
+  // recover forms a new cluster on one node, after the others have lost their data. Its terms have ten digits.
+  async recover(first) {
     await Promise.all(this.nodes.map((node) => this.kill(node)));
-    const ids = this.nodes.map((node) => node.id).join();
-    for (const { config } of this.nodes) {
-      await run(this.binary, ['recover', 'start', '--config', config, '--nodes', ids, '--chain-id', 'conference']);
+    for (const node of this.nodes.filter((n) => n !== first)) {
+      await rm(path.join(path.dirname(node.config), 'data'), { recursive: true });
+      await this.start(node);
+      await until(`${node.id} answers`, () => this.status(node));
     }
-    for (const node of this.nodes) await this.start(node);
+    await run(this.binary, ['recover', 'start', '--config', first.config, '--chain-id', 'conference']);
+    await this.start(first);
   }
 
   async status(node) {

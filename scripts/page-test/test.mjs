@@ -383,7 +383,7 @@ async function main() {
 
     await step('after a recovery the terms are whole, and the history has the earlier leaders', async () => {
       expected.push(/status of 503/);
-      await cluster.recover();
+      await cluster.recover(here);
       await cluster.leader();
       await until('both tables have the new term', async () =>
         (await rows(page, 'changes'))[0][2].length > 10 && (await rows(page, 'blocks'))[0][4].length > 10, timeoutMs);

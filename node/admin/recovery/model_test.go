@@ -150,7 +150,7 @@ func TestModelOfTheChoice(t *testing.T) {
 	}
 }
 
-// An initial member that has adopted the best chain by its state must not become the source for one that needs blocks.
+// Of two directories with the same chain, one that has only its state cannot continue a shorter one.
 func TestChoiceHasTheOldBlocks(t *testing.T) {
 	d := disk{chain: "\x01\x01\x01", synced: 1, final: 3}
 	byState, whole := d.status(), d.status()

@@ -63,7 +63,7 @@ tests:
           - exp_labels: {job: baton, instance: a, severity: critical}
             exp_annotations:
               summary: "a stands by"
-              description: "A recovery or a second history keeps the node from running. Run `baton recover show`."
+              description: "A second cluster of the chain keeps the node from running. Run `baton recover show`."
   - interval: 1m
     input_series:
       - {series: 'baton_health{job="baton", instance="a", reason="disk_full"}', values: '0x9 1x20'}
