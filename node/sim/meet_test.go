@@ -119,6 +119,31 @@ func TestClustersWithoutACommonKey(t *testing.T) {
 	})
 }
 
+// The new machine b has got only the key of the recovered cluster in its files, and the first member is gone.
+func TestNewMachinesRecognizeTheOldCluster(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.halt(a)
+		lose(b)
+		p.recoverAlone(c)
+		ring, err := c.ring()
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		first := block.KeyOf(b.config.ProcessorKey)
+		b.wipe()
+		b.config.ProcessorKey, b.config.ProcessorKeyFrom = ring.Present()
+		p.add(b)
+		b.start()
+		p.await("the new machine has the key of the old cluster", func() bool {
+			ring, err := b.ring()
+			return err == nil && ring.Key(first) != nil
+		})
+		p.halt(c)
+		a.start()
+		p.await("the old machine halts", func() bool { return a.waiting() != "" })
+	})
+}
+
 // The old cluster has revoked the only key of c, and shows it no more than a brief status.
 func TestNodeWithRevokedKeyFormsNoCluster(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {

@@ -153,7 +153,9 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 					res.ID, copyText(p, &res.JoinResult))
 			}
 			if res.Stalls {
-				text += "The chain stalls until then. Keep the data directory of that node: the majority needs it\n"
+				text = fmt.Sprintf("the old key of %s is locked out only when it runs with the new one: the majority "+
+					"needs it for this change, too.\nStop that node now. %s, and start it with its old data "+
+					"directory.\nThe chain stalls until then\n", res.ID, copyText(p, &res.JoinResult))
 			}
 			return output.Result(cmd, admin.asJSON, res, "%s", text)
 		},

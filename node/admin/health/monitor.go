@@ -37,7 +37,8 @@ var kinds = []kind{
 	{api.ReasonFrozen, true, patience, "Check the load of that machine, and restart the node."},
 	{
 		api.ReasonRemoved, true, 0,
-		"Stop this node. Only if its key has never leaked, run `baton member add` with that key on a member.",
+		"Stop this node. After `baton member replace`, start it with its new files. Otherwise, and only if its key " +
+			"has never leaked, run `baton member add` with that key on a member.",
 	},
 	{api.ReasonReplaced, true, patience, "Stop that node, run `baton reinit`, and start it."},
 	{api.ReasonNoCluster, false, patience, "Start the missing nodes, and open the ports between the machines."},

@@ -10,7 +10,7 @@ import (
 
 func TestMayLoseBlocks(t *testing.T) {
 	for name, x := range map[string]struct {
-		bases       []block.Height // node1 leaves
+		bases       []block.Height // node1 leaves, and node4 is silent
 		retainsFrom block.Height
 		refused     bool
 	}{
@@ -18,6 +18,7 @@ func TestMayLoseBlocks(t *testing.T) {
 		"no machine has old blocks":    {[]block.Height{50, 50, 50}, 1, false},
 		"one other has its blocks":     {[]block.Height{1, 50, 1}, 1, false},
 		"only it has old blocks":       {[]block.Height{49, 50, 60}, 1, true},
+		"a silent one has its blocks":  {[]block.Height{1, 50, 50, 1}, 1, true},
 		"another has no block at all":  {[]block.Height{1, 50, 0}, 1, true},
 		"it has reported nothing":      {[]block.Height{0, 50, 50}, 1, false},
 		"the others have pruned since": {[]block.Height{10, 50, 50}, 50, false},
@@ -26,7 +27,8 @@ func TestMayLoseBlocks(t *testing.T) {
 		var c api.Cluster
 		for i, base := range x.bases {
 			report := api.NodeReport{Base: base, RetainsFrom: x.retainsFrom}
-			c.Members = append(c.Members, api.ClusterMember{ID: fmt.Sprint("node", i+1), NodeReport: report})
+			alive := i == 1 || i == 2
+			c.Members = append(c.Members, api.ClusterMember{ID: fmt.Sprint("node", i+1), Alive: alive, NodeReport: report})
 		}
 		if err := MayLoseBlocks(&c, "node1"); (err != nil) != x.refused {
 			t.Errorf("%s: %v", name, err)

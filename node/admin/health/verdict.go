@@ -256,7 +256,7 @@ func MayStop(c *api.Cluster, id string) error { return mayLose(c, id, c.Quorum) 
 // MayRemove is MayStop for a member that gives up its vote, which can make the majority smaller.
 func MayRemove(c *api.Cluster, id string) error { return mayLose(c, id, (CountVoters(c).All-1)/2+1) }
 
-// MayLoseBlocks returns an error if a member has last reported old blocks that no other member has, and that another
+// MayLoseBlocks returns an error if a member has last reported old blocks that no living member has, and that another
 // one wants to keep. Blocks that are on no machine, as after a restore from a state, are no reason to wait.
 func MayLoseBlocks(c *api.Cluster, id string) error {
 	var own block.Height
@@ -265,7 +265,7 @@ func MayLoseBlocks(c *api.Cluster, id string) error {
 		switch {
 		case m.ID == id:
 			own = m.Base
-		case m.Base > 0:
+		case m.Alive && m.Base > 0: // a silent member may never return
 			bases = append(bases, m.Base)
 			wanted = append(wanted, m.RetainsFrom)
 		}

@@ -16,7 +16,7 @@ import (
 type Replacement struct {
 	config.JoinResult
 	// Stalls is true if the majority needs the member. The chain then waits until the member runs with its new files
-	// and its old data directory.
+	// and its old data directory. Until then no majority has the change, and another leader may undo it.
 	Stalls bool `json:"stalls,omitempty"`
 }
 
@@ -45,7 +45,8 @@ func (n *Node) Replace(ctx context.Context, next config.NewNode, force bool) (*R
 	if err != nil {
 		return nil, fmt.Errorf("%s is not replaced: %w", next.ID, err)
 	}
-	res := &Replacement{JoinResult: written[0], Stalls: health.MayStop(c, next.ID) != nil}
+	m, _ := MemberOf(c, next.ID) // an invited node is no voter
+	res := &Replacement{JoinResult: written[0], Stalls: m.Voter && health.MayStop(c, next.ID) != nil}
 	if res.Stalls {
 		return res, n.admitNeededVoter(ctx, res.JoinResult)
 	}
@@ -65,8 +66,8 @@ func mayReplace(c *api.Cluster, next config.NewNode, force bool) error {
 	}
 	// The vote belongs to the data directory and not to the key, so this member votes again after its restart.
 	keepsVote := next.Host == "" && m.Alive && !m.Empty && c.Leader != ""
-	if keepsVote && needed != nil {
-		if force {
+	if keepsVote {
+		if needed == nil || force {
 			return nil
 		}
 		return fmt.Errorf("%w; use --force if the chain may stall until %s runs with its new files", needed, m.ID)

@@ -259,16 +259,45 @@ func (r *Ring) Fetch(ctx context.Context, key block.Key) (ed25519.PrivateKey, er
 	if private := r.Key(key); private != nil {
 		return private, nil
 	}
-	if members := r.members.Load(); members != nil {
-		for _, id := range (*members).Connected() {
-			limited, cancel := context.WithTimeout(ctx, askTimeout)
-			theirs, err := (*members).AskKey(limited, id, key)
-			cancel()
-			if err == nil && theirs != nil && block.KeyOf(theirs) == key {
-				_ = r.Add(theirs) // Follow repeats the write, and reports its error
-				return theirs, nil
-			}
+	private := r.ask(ctx, key)
+	if private == nil {
+		return nil, fmt.Errorf("%w %s", ErrMissing, key)
+	}
+	_ = r.Add(private) // Follow repeats the write, and reports its error
+	return private, nil
+}
+
+// FetchEarlier asks the members for the earlier keys of a list that the ring lacks, unless they are revoked. They sign
+// no block any more. But a cluster from before a recovery has no later key, and recognizes this node only by one of
+// them (K6). A key that no member has stays missing.
+func (r *Ring) FetchEarlier(ctx context.Context, s block.Signers) {
+	listed := []block.Key{s.First}
+	for _, rotation := range s.Rotations {
+		listed = append(listed, rotation.PublicKey)
+	}
+	for _, key := range slices.Backward(listed) {
+		if ctx.Err() != nil || r.Revoked(key) || r.Key(key) != nil {
+			continue
+		}
+		if private := r.ask(ctx, key); private != nil {
+			_ = r.change(func(c *content) { c.Keys = append(c.Keys, private) }) // Follow repeats the write
 		}
 	}
-	return nil, fmt.Errorf("%w %s", ErrMissing, key)
+}
+
+// ask returns the private key from the first connected member that has it, or nil.
+func (r *Ring) ask(ctx context.Context, key block.Key) ed25519.PrivateKey {
+	members := r.members.Load()
+	if members == nil {
+		return nil
+	}
+	for _, id := range (*members).Connected() {
+		limited, cancel := context.WithTimeout(ctx, askTimeout)
+		theirs, err := (*members).AskKey(limited, id, key)
+		cancel()
+		if err == nil && theirs != nil && block.KeyOf(theirs) == key {
+			return theirs
+		}
+	}
+	return nil
 }

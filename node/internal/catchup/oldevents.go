@@ -22,7 +22,8 @@ type OldEvents struct {
 }
 
 // Reached returns the height of the oldest events so far, while older ones keep arriving. It returns 0 if none are
-// missing, and also if no member has supplied the next ones: they may be on no machine. It is safe for concurrent use.
+// missing, and also if all members have answered without the next ones: those are on no machine. It is safe for
+// concurrent use.
 func (o *OldEvents) Reached() block.Height { return block.Height(o.reached.Load()) }
 
 // Run fetches events while some are missing, until ctx ends.
@@ -77,6 +78,9 @@ func (o *OldEvents) step(ctx context.Context) (bytes int, err error) {
 			o.source = at
 			reached = e.Height
 			return len(e.Encode()) + blockCost, o.Store.PrependEvents(below, e)
+		}
+		if err != nil {
+			reached = o.Reached() // that member may have them, and must not be replaced meanwhile
 		}
 		problem = errors.Join(problem, err)
 	}

@@ -24,6 +24,8 @@ import (
 const (
 	// keysEvery is how often the ring is compared with the chain.
 	keysEvery = 250 * time.Millisecond
+	// earlierKeysEvery is how often a node asks for the earlier keys that it lacks. They may be on no machine.
+	earlierKeysEvery = 5 * time.Second
 	// keysLag is how many blocks a node may be behind, and still check its keys.
 	keysLag = 50
 	// giveTimeout bounds one round in which a key is sent to the members, and giveFor all rounds.
@@ -55,9 +57,10 @@ type KeyRotationConfig struct {
 // The keys are in the ring and the result is in the chain, so a rotation that is interrupted leaves nothing to clean
 // up.
 type KeyRotation struct {
-	cfg      KeyRotationConfig
-	genesis  block.Hash
-	followed block.Key // the newest key that the ring has followed; of Run
+	cfg          KeyRotationConfig
+	genesis      block.Hash
+	followed     block.Key // the newest key that the ring has followed; of Run
+	askedEarlier time.Time // when the members were last asked for earlier keys; of Run
 
 	mu      sync.Mutex
 	problem error // see Check
@@ -112,6 +115,12 @@ func (k *KeyRotation) maintain(ctx context.Context) error {
 			return err
 		}
 		k.followed = newest
+	}
+	if v.Leader != "" && time.Since(k.askedEarlier) >= earlierKeysEvery {
+		k.askedEarlier = time.Now()
+		asking, cancel := context.WithTimeout(ctx, giveTimeout)
+		k.cfg.Ring.FetchEarlier(asking, signers)
+		cancel()
 	}
 	if k.AwaitedVoters() > 0 {
 		// This is no problem of the leader. A problem would make it hand over, and each change of the leader puts off
