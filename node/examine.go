@@ -76,6 +76,7 @@ func (n *Node) facts() *health.Facts {
 			LargeLost: m.Alive && n.prober.LargeLost(id), OtherKey: n.link.HasOtherKey(id),
 		}
 		link.Failure, link.KeyRefused = n.link.Failure(id)
+		link.KeyRefused = link.KeyRefused && !n.agent.Behind(id, election.Cfg.Version)
 		f.Links[id] = link
 	}
 	return f

@@ -261,7 +261,7 @@ func (c *cluster) usurp(f *Fault, m, _ *machine) {
 	}
 	thief := c.thiefMachine(l, netip.MustParseAddr("10.9.1.1"), true)
 	c.isolate(thief, true)
-	o := recovery.Options{Force: true}
+	o := recovery.Options{Force: recovery.Force{Listener: true, Key: true, Stale: true, Tail: true}}
 	o.Lost = slices.DeleteFunc(c.idsBut(nil), func(id string) bool { return id == l.files.ID })
 	if _, err := thief.recoverStart(o); err == nil {
 		thief.start()

@@ -205,7 +205,7 @@ func TestRecoveryOfBlocksWithoutTheirKey(t *testing.T) {
 		if _, err := b.recoverStart(o); err == nil || !strings.Contains(err.Error(), "blocks 5 to 5 are not signed") {
 			p.problem("without force: %v", err)
 		}
-		o.Force = true
+		o.Force.Tail = true
 		if f := p.form(b, o); f.Tip.Height != 4 {
 			p.t.Fatal(f)
 		}

@@ -2,11 +2,13 @@ package sim
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -29,10 +31,12 @@ var recoveries = []struct {
 }{
 	{"the old cluster lives", "F1-ask-nobody", "F1:", oldClusterLives},
 	{"two survivors are stopped", "F1-silent", "F1:", survivorsAreStopped},
+	{"a survivor has missed a new member", "F1-no-callers", "I16:", survivorMissedNewMember},
 	{"a majority has no leader yet", "F1-majority", "F1:", majorityWithoutLeader},
 	{"a block is durable and not final", "F2-final-only", "I16:", durableBlock},
 	{"another node has more blocks", "F2-own-chain", "I16:", otherHasMoreBlocks},
 	{"force drops a final block", "F2-drop-final", "I10:", forceDropsFinalBlock},
+	{"the first member dies during a fetch", "F2-drop-final", "I16:", firstMemberDiesDuringFetch},
 	{"clients wait for three voters", "K5-no-wait", "K5:", clientsWaitForVoters},
 	{"an empty node joins", "F3-no-cert", "I14:", emptyNodeJoins},
 	{"the old machines return", "F4-no-halt", "I10:", oldMachinesReturn},
@@ -191,6 +195,55 @@ func survivorsAreStopped(p *payer, a, b, c *machine) {
 	p.refuses("F1", c, options([]*machine{a}), "no answer from "+b.id)
 }
 
+// The survivor c was down while the cluster got a new machine and made a block. No file of c has that machine.
+func survivorMissedNewMember(p *payer, a, b, c *machine) {
+	p.halt(c)
+	added := p.newProcessor(*a.config)
+	p.machines = append(p.machines, added)
+	*added.config = layout(*added.config, added.addr, p.machines)
+	p.setRoutes()
+	p.add(added)
+	added.start()
+	p.pay(a, 1)
+	p.await("the new machine has the block", func() bool { return added.height() == 4 })
+	lose(a, b)
+	p.answering(c)
+	if p.until(10*time.Second, func() bool { return added.reports(api.ReasonRemoved) }) {
+		p.problem("the machine with the best chain is told to stop: %s", added.node().Cluster().Verdict.Text)
+	}
+	p.halt(c)
+	p.refuses("I16", c, options([]*machine{a, b}), strconv.Quote(added.id)+" at")
+}
+
+// The directory of b has joined the recovered cluster, and has got none of its blocks yet. Only a backup has some.
+func firstMemberDiesDuringFetch(p *payer, a, b, c *machine) {
+	shorter := p.export(a, false)
+	p.pay(a, 2)
+	longer := p.export(a, false)
+	lose(b, c)
+	p.halt(a)
+	p.answering(b)
+	f, err := a.recoverStart(options([]*machine{c}))
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	p.halt(b)
+	store, err := blockstore.Open(blockstore.Options{Dir: dataDir, FS: b.disk})
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	learned, err := json.Marshal(recovery.State{Formation: f})
+	if err := errors.Join(err, store.Write(blockstore.Batch{Recovery: learned}), store.Close()); err != nil {
+		p.t.Fatal(err)
+	}
+	lost := []*machine{a, c}
+	if _, err := b.recoverStart(options(lost, shorter)); err == nil || !strings.Contains(err.Error(), "up to 5") {
+		p.problem("I16: the recovery drops blocks that an earlier one has kept: %v", err)
+		return
+	}
+	p.form(b, options(lost, longer))
+}
+
 // Only a cut keeps b and c from electing a leader, and it may end at any time.
 func majorityWithoutLeader(p *payer, a, b, c *machine) {
 	p.cut(b, c, true)
@@ -261,7 +314,7 @@ func forceDropsFinalBlock(p *payer, a, b, c *machine) {
 	p.receiptBeforeCommit(a, b, c)
 	p.removeRing(b)
 	o := options([]*machine{c})
-	o.Force = true
+	o.Force.Tail = true
 	if _, err := b.recoverStart(o); err == nil || !strings.Contains(err.Error(), "has the final block 5") {
 		p.problem("I10: the new cluster may sign another block 5: %v", err)
 	}

@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -94,6 +95,9 @@ func (d *disaster) form(members []*machine, first *machine) (*machine, *recovery
 			return first, nil
 		}
 		d.logf("%s is refused: %v", first.id, err)
+		if first.show().Intent != nil { // it has read the archives into an empty directory
+			first.empty()
+		}
 		first = members[i]
 		d.halt(first)
 	}
@@ -117,7 +121,8 @@ func (d *disaster) answer(m *machine) {
 // startInterrupted runs `recover start` with all archives. The power may fail at one of its fsyncs, and the operator
 // repeats the command then.
 func (d *disaster) startInterrupted(m *machine, members []*machine) (f *recovery.Formation, err error) {
-	run := func(force bool) {
+	var force recovery.Force
+	run := func() {
 		o := recovery.Options{Lost: d.idsBut(members), Force: force}
 		for _, owner := range d.machines {
 			if file := d.archives[owner]; file != nil {
@@ -126,14 +131,22 @@ func (d *disaster) startInterrupted(m *machine, members []*machine) (f *recovery
 		}
 		f, err = m.recoverStart(o)
 	}
-	crashes := m.disk.CrashesDuring(func() { run(false) })
+	crashes := m.disk.CrashesDuring(run)
 	if err == nil && d.rng.IntN(3) == 0 {
 		d.logf("%s loses its power in recover start", m.id)
 		m.disk = oneOf(d.rng, crashes...)
-		run(false)
+		run()
 	}
-	if err != nil && strings.Contains(err.Error(), "lacks the processor key") { // an old backup may lack it
-		run(true)
+	// A stale copy may be all that is left, and an old backup may lack the key of the last blocks.
+	for range 2 {
+		text := fmt.Sprint(err)
+		stale, tail := strings.Contains(text, "--force stale") && !d.intact, strings.Contains(text, "--force tail")
+		if !stale && !tail {
+			break
+		}
+		force.Stale = force.Stale || stale
+		force.Tail = force.Tail || tail
+		run()
 	}
 	return f, err
 }

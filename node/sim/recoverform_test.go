@@ -3,6 +3,7 @@ package sim
 import (
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -159,5 +160,72 @@ func TestMembersJoinBeforeTheGrant(t *testing.T) {
 		}
 		p.rotateUntilDone(b, true, false)
 		p.pay(a, 1)
+	})
+}
+
+// A replica that prunes has only a later state to give. Both survivors have a shorter chain.
+func TestRecoveryFromALaterState(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		behind := map[*machine][]*simulated.Backup{}
+		for _, m := range []*machine{b, c} {
+			p.halt(m)
+			behind[m] = []*simulated.Backup{m.disk.Backup(dataDir), m.disk.Backup(stateDir)}
+			m.start()
+			p.await("all vote", p.allVote)
+		}
+		p.pay(a, 45)
+		state := p.export(a, true)
+		want := a.node().Status().TipHash
+		lose(a, b, c)
+		for m, backups := range behind {
+			m.restore(backups...)
+		}
+		p.answering(c)
+		lost := []*machine{a}
+		if _, err := b.recoverStart(options(lost, state)); err == nil || !strings.Contains(err.Error(), "move this") {
+			p.problem("no advice for the gap: %v", err)
+		}
+		b.empty()
+		if f := p.form(b, options(lost, state)); f.Tip.Hash != want {
+			p.problem("I16: the recovery ends with block %d", f.Tip.Height)
+		}
+	})
+}
+
+// An old volume is mounted over the directory of a recovered cluster, and then the other machines are lost.
+func TestRecoveryRefusesAStaleDirectory(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		lose(b, c)
+		p.halt(a)
+		volume := a.disk.Backup(dataDir)
+		p.recoverAlone(a)
+		p.halt(a)
+		a.disk.Restore(volume)
+		o := options([]*machine{b, c})
+		o.Force = recovery.Force{Listener: true, Key: true, Tail: true}
+		p.refuses("I16", a, o, "--force stale")
+		o.Force = recovery.Force{Stale: true}
+		p.form(a, o)
+	})
+}
+
+// Two operators run the command on both survivors at the same time.
+func TestTwoRecoveriesAtOnce(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		lose(a)
+		p.halt(b)
+		p.halt(c)
+		var commands sync.WaitGroup
+		for i, m := range []*machine{b, c} {
+			commands.Go(func() {
+				<-time.After(time.Duration(i) * time.Second) // the first one asks while the second one listens
+				o := options([]*machine{a})
+				o.Force.Listener = true
+				if _, err := m.recoverStart(o); !errors.Is(err, recovery.ErrRefused) {
+					p.problem("F1: %s is not refused: %v", m.id, err)
+				}
+			})
+		}
+		commands.Wait()
 	})
 }

@@ -38,7 +38,10 @@ func restoreOntoOldDisk(p *payer, a, b, c *machine) {
 // The config of the new machine has no old address. Only the backup has them.
 func restoreBesideOldCluster(p *payer, a, _, c *machine) {
 	files := *c.config
-	files.Peer.Peers = []node.Peer{files.Peer.Self()}
+	self := files.Peer.Self()
+	self.Addr = c.addr.String() + ":7011" // no old node calls it there
+	files.Peer.Listen = self.Addr
+	files.Peer.Peers = []node.Peer{self}
 	p.restoreFiles(c, files)
 	origin := recovery.Origin{Addresses: []string{a.config.Peer.Self().Addr}}
 	p.refuses("F6", c, recovery.Options{Origin: &origin}, "has a leader")

@@ -94,7 +94,9 @@ func TestRecoveryBeginsAboveTheMarker(t *testing.T) {
 		if err := c.tryOpen(); !errors.Is(err, driver.ErrStaleDir) {
 			p.problem("the start with the old directory: %v", err)
 		}
-		p.recoverAlone(c)
+		o := options([]*machine{a, b})
+		o.Force.Stale = true
+		p.form(c, o)
 	})
 }
 

@@ -190,7 +190,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 		decision    decisionFlags
 		bucket      bucketFlags
 		o           recovery.Options
-		from        []string
+		from, force []string
 		genesisHash string
 		restored    string
 		asJSON      bool
@@ -217,6 +217,9 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 				o.Genesis, err = p.GivenGenesis(files.Genesis, genesisHash)
 			}
 			if err != nil {
+				return err
+			}
+			if o.Force, err = parseForce(force); err != nil {
 				return err
 			}
 			if restored != "" {
@@ -255,11 +258,22 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 		"data directory, exported file or s3://BUCKET/PREFIX; may be repeated")
 	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
 		"hash of block 0, for a program without the chain's first version")
-	cmd.Flags().BoolVar(&o.Force, "force", false,
-		"ignore addresses at which another program listens and a revocation of this node's key,\n"+
-			"and drop blocks that cannot be reproduced or signed")
+	cmd.Flags().StringSliceVar(&force, "force", nil,
+		"refusals to overrule, as their messages name them: listener, key, stale, tail")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
+}
+
+// parseForce reads the values of the flag --force of `recover start`.
+func parseForce(names []string) (f recovery.Force, err error) {
+	switches := map[string]*bool{"listener": &f.Listener, "key": &f.Key, "stale": &f.Stale, "tail": &f.Tail}
+	for _, name := range names {
+		if switches[name] == nil {
+			return f, fmt.Errorf("--force is %.32q: want listener, key, stale or tail", name)
+		}
+		*switches[name] = true
+	}
+	return f, nil
 }
 
 // openSource opens the value of a flag --from.

@@ -19,6 +19,8 @@ var (
 	// ErrRefused is returned when a complete archive does not fit this chain: it has another genesis, its blocks are
 	// not signed by the processor or do not link, a state root is wrong, or the directory has another chain.
 	ErrRefused = errors.New("refused")
+	// ErrGap is the ErrRefused for an archive that starts above the end of the directory.
+	ErrGap = fmt.Errorf("%w", ErrRefused)
 	// ErrNotEmpty is returned by [NewImporter] for a directory in which a node has run.
 	ErrNotEmpty = errors.New("the directory is not empty: choose another one")
 )
@@ -233,7 +235,7 @@ func (im *Importer) read(ctx context.Context, a *Reader) error {
 		return fmt.Errorf("%w: the archive is of chain %q with genesis %v, the genesis file's is %v", ErrRefused,
 			head.ChainID, head.Genesis, im.genesis.Hash())
 	case head.From > im.st.Height()+1 && !head.State:
-		return fmt.Errorf("%w: the archive starts with block %d, but the directory ends with block %d", ErrRefused,
+		return fmt.Errorf("%w: the archive starts with block %d, but the directory ends with block %d", ErrGap,
 			head.From, im.st.Height())
 	}
 	var err error
@@ -287,7 +289,7 @@ func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error 
 	}
 	if im.st.Height() > 0 {
 		return fmt.Errorf("%w: the archive starts with the state of block %d, but the directory has blocks up to %d",
-			ErrRefused, h, im.st.Height())
+			ErrGap, h, im.st.Height())
 	}
 	t, err := im.store.NewSnapshotWriter(ctx)
 	if err != nil {

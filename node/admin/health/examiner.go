@@ -157,7 +157,8 @@ func (e *Examiner) wait(f *Facts, now time.Time) (api.Problem, bool) {
 func outdatedKeys(f *Facts) (api.Problem, bool) {
 	c := f.Cluster
 	others := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].OtherKey })
-	connected := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].Connected })
+	// A peer with an empty data directory has no newer keys to pass on.
+	connected := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].Connected && !m.Empty })
 	if len(others) == 0 || len(connected) > 0 {
 		return api.Problem{}, false
 	}
@@ -202,7 +203,7 @@ func recovering(c *api.Cluster, wanted int) api.Problem {
 	if len(c.Invited) > 0 {
 		p.Text += ". Not joined yet: " + strings.Join(c.Invited, ", ")
 		steps = append(steps, "Start the invited nodes; on one that still has its old data, stop it and run "+
-			"`baton reinit` first.")
+			"`baton reinit` first. One that still does not join needs new files from `baton member add`.")
 	}
 	if lacking := wanted - len(c.Members) - len(c.Invited); lacking > 0 {
 		p.Text += fmt.Sprintf(". New machines needed: %d", lacking)

@@ -144,7 +144,7 @@ func emptyDir(dir string, remove bool, precious ...string) (kept string, err err
 		kept = fmt.Sprint(first, "-", n)
 	}
 	if err := os.Rename(dir, kept); err != nil {
-		return "", fmt.Errorf("%w; for a mount point use --delete", err)
+		return "", fmt.Errorf("%w; for a mount point, copy its content elsewhere, and use --delete", err)
 	}
 	if err := os.Mkdir(dir, info.Mode().Perm()); err != nil && !errors.Is(err, fs.ErrExist) {
 		return kept, err

@@ -52,6 +52,16 @@ func (c *Config) revoked(n Node, lists []cluster.StoredPeers) bool {
 	})
 }
 
+// refuseRevoked returns ErrRefused if the key of this node is revoked (PROTOCOL K9).
+func (c *Config) refuseRevoked(own Node, lists []cluster.StoredPeers, o *Options) error {
+	if !c.revoked(own, lists) || o.Force.Key {
+		return nil
+	}
+	return fmt.Errorf("%w: the old cluster has removed %s, or has another node key for it than %.16s, so a thief "+
+		"may have this key: recover on another node, or with the newer files of this one; if there is neither, use "+
+		"`--force key`, and replace the key afterwards", ErrRefused, c.ID, block.Key(own.Key))
+}
+
 // refuseSilent returns ErrRefused unless each other member answers or is named as lost, and not both (PROTOCOL F1). A
 // silent member may only be stopped: it may have acknowledged blocks that this node lacks, or form a cluster itself.
 func (c *Config) refuseSilent(lists []cluster.StoredPeers, others []*NodeStatus, lost []string) error {

@@ -167,6 +167,19 @@ func (a *Agent) RemovedBy() *Node {
 	return nil
 }
 
+// Behind reports whether a node has lately shown an older configuration than a version. Such a node may refuse the key
+// of this one only because it has missed its admission.
+func (a *Agent) Behind(id string, version core.ConfigVersion) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, s := range a.sightings {
+		if s.ID == id && s.Members.Version.Compare(version) < 0 && time.Since(s.at) < sightingLasts {
+			return true
+		}
+	}
+	return false
+}
+
 // Recovered returns about when a recovery formed this cluster, and its report. The time is zero without a recovery.
 func (a *Agent) Recovered() (at time.Time, report string) {
 	a.mu.Lock()
@@ -284,7 +297,7 @@ func (a *Agent) watchUntil(ctx context.Context, halted bool) error {
 }
 
 // due returns the addresses to visit now: all but those of living members that have the present state. So a healthy
-// cluster sends nothing.
+// cluster sends nothing. A node without a leader visits all, because Start may wait for its call on one of them.
 func (a *Agent) due(own *NodeStatus) (addrs []string) {
 	living := map[string]bool{}
 	if a.member != nil {
@@ -295,7 +308,8 @@ func (a *Agent) due(own *NodeStatus) (addrs []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, addr := range own.Addresses {
-		if addr != own.PeerAddr && !a.asking[addr] && (!living[a.informed[addr]] || a.unconfirmed(own)) {
+		settled := living[a.informed[addr]] && own.Leader != "" && !a.unconfirmed(own)
+		if addr != own.PeerAddr && !a.asking[addr] && !settled {
 			a.asking[addr] = true
 			delete(a.informed, addr)
 			addrs = append(addrs, addr)

@@ -36,7 +36,7 @@ func (c *Config) explainDamage(err error) error {
 
 // prepare writes the intent and reads the sources.
 func (a *Agent) prepare(ctx context.Context, intent Intent, o *Options) error {
-	end, err := a.execute(o.Force) //nolint:contextcheck // its writes are not interrupted
+	end, err := a.execute(o.Force.Tail) //nolint:contextcheck // its writes are not interrupted
 	if err != nil {
 		return err
 	}
@@ -49,10 +49,9 @@ func (a *Agent) prepare(ctx context.Context, intent Intent, o *Options) error {
 	}
 	for _, s := range o.Sources {
 		if err := a.read(ctx, s, o.Genesis); err != nil {
-			return fmt.Errorf("%s: %w; the node does not start until `recover start` has succeeded, with other "+
-				"sources or with none", s.Name, err)
+			return fmt.Errorf("%s: %w", s.Name, err)
 		}
-		if end, err = a.execute(o.Force); err != nil { //nolint:contextcheck // its writes are not interrupted
+		if end, err = a.execute(o.Force.Tail); err != nil { //nolint:contextcheck // its writes are not interrupted
 			return err
 		}
 		if err := a.store.Write(blockstore.Batch{Cut: &end}); err != nil {
@@ -117,11 +116,11 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 			return h - 1, nil
 		case restored.Executed(hash):
 			return 0, fmt.Errorf("the durable blocks %d to %d are not signed, and this node lacks the processor key "+
-				"%s: give it the file of `key export-processor`, or drop them with --force",
+				"%s: give it the file of `key export-processor`, or drop them with `--force tail`",
 				h, end, restored.Signer(hash))
 		default:
 			return 0, fmt.Errorf("this program cannot reproduce the durable blocks %d to %d: use the program that "+
-				"made them, or drop them with --force", h, end)
+				"made them, or drop them with `--force tail`", h, end)
 		}
 	}
 	return end, nil
@@ -132,7 +131,12 @@ func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
 	if s.Directory == nil {
 		return a.importing(ctx, genesis, func(im *archive.Importer) error {
 			if s.Archive != nil {
-				return im.Read(ctx, bufio.NewReader(s.Archive))
+				err := im.Read(ctx, bufio.NewReader(s.Archive))
+				if errors.Is(err, archive.ErrGap) {
+					return fmt.Errorf("%w: name an archive with the blocks in between; or else, for an archive with a "+
+						"state, move this directory away, keep it, and run `recover start` again", err)
+				}
+				return err
 			}
 			set := archive.NewSet(s.Objects, im.Genesis(), a.cfg.Logger)
 			if _, err := set.Import(ctx, im, false); err != nil {

@@ -1,24 +1,21 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
-	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // ErrRefused is returned by Start when the old cluster may still be alive, or when this node must not form the new
-// one. The directory is unchanged.
+// one. The chain in the directory is unchanged, unless there was none.
 var ErrRefused = errors.New("recovery refused")
 
 // Options are an operator's choices for [Start].
@@ -32,9 +29,19 @@ type Options struct {
 	Genesis block.Hash
 	// Origin is set if the files of all machines are new, restored from a backup.
 	Origin *Origin
-	// Force ignores addresses that accept a connection and give no status, and a revocation of this node's key. It drops
-	// durable blocks above the commit that this program cannot reproduce, or this node cannot sign.
-	Force bool
+	Force  Force
+}
+
+// Force has the refusals that the operator overrules. Each has its own switch, because each has its own price.
+type Force struct {
+	// Listener ignores addresses that accept a connection and give no status.
+	Listener bool
+	// Key accepts this node's key although the old cluster has revoked it.
+	Key bool
+	// Stale accepts a chain that is known to lack blocks that its node, or an earlier recovery, has had.
+	Stale bool
+	// Tail drops durable blocks above the commit that this program cannot reproduce, or this node cannot sign.
+	Tail bool
 }
 
 // Start makes a stopped node the only voter of a new cluster, after it has read the sources into its directory. The
@@ -50,14 +57,79 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Formation, err error)
 	if err != nil {
 		return nil, err
 	}
+	f, err := a.recoverChain(ctx, &o)
+	if err != nil && a.state.Intent != nil {
+		return nil, fmt.Errorf("%w; the node does not start until `recover start` has succeeded, or until `reinit "+
+			"--force` has moved its directory aside", err)
+	}
+	return f, err
+}
+
+// recoverChain takes the steps of Start on an open directory.
+func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error) {
+	local, err := a.localStatuses(o)
+	if err != nil {
+		return nil, err
+	}
+	own := local[0]
+	callers, err := a.awaitCallers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	own.Addresses = union(own.Addresses, callers)
+	replies := a.awaitStepDown(ctx, own)
+	if err := errors.Join(ctx.Err(), a.refuseLiving(replies, o)); err != nil {
+		return nil, err
+	}
+	others := statusesOf(replies)
+	lists, err := a.cfg.checkMembers(local, others, o)
+	if err != nil {
+		return nil, err
+	}
+	// The height of an archive is known only after it is read. An empty directory loses nothing by reading it first.
+	readFirst := own.Position.Tip.Height == 0 && len(o.Sources) > 0
+	if !readFirst {
+		if err := a.checkChain(local, others, o); err != nil {
+			return nil, err
+		}
+	}
+	if err := a.cfg.refuseRevoked(own.Node, lists, o); err != nil {
+		return nil, err
+	}
+
+	if err := a.prepare(ctx, Intent{Position: own.Position, Addresses: own.Addresses}, o); err != nil {
+		return nil, err
+	}
+	if own, err = a.Status(); err != nil {
+		return nil, err
+	}
+	if readFirst {
+		if err := a.checkChain([]*NodeStatus{own}, others, o); err != nil {
+			return nil, err
+		}
+	}
+	if err := a.cfg.checkPrepared(own, others, o); err != nil {
+		return nil, err
+	}
+	f := &Formation{First: own.Node}
+	f.complete(own, a.cfg.admit(f, lists, others))
+	return f, a.form(f)
+}
+
+// localStatuses returns the status of this node, and then those of the directories among the sources. The first one
+// gets all addresses that this machine knows.
+func (a *Agent) localStatuses(o *Options) ([]*NodeStatus, error) {
 	own, err := a.Status()
 	if err != nil {
 		return nil, err
 	}
+	if o.Origin != nil {
+		own.Addresses = union(own.Addresses, o.Origin.Addresses)
+	}
 	local := []*NodeStatus{own}
 	for _, source := range o.Sources {
 		if source.Directory == nil {
-			continue // an archive has no configuration, and its height is known only after it is read
+			continue
 		}
 		s, err := statusOf(source.Directory)
 		if err != nil {
@@ -66,120 +138,41 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Formation, err error)
 		local = append(local, s)
 		own.Addresses = union(own.Addresses, s.Addresses)
 	}
-	if o.Origin != nil {
-		own.Addresses = union(own.Addresses, o.Origin.Addresses)
-	}
-
-	replies := a.awaitStepDown(ctx, own)
-	if err := errors.Join(ctx.Err(), a.refuseLiving(replies, &o)); err != nil {
-		return nil, err
-	}
-	others := statusesOf(replies)
-	lists, err := cfg.checkChoice(local, others, &o)
-	if err != nil {
-		return nil, err
-	}
-
-	if err := a.prepare(ctx, Intent{Position: own.Position, Addresses: own.Addresses}, &o); err != nil {
-		return nil, err
-	}
-	if own, err = a.Status(); err != nil {
-		return nil, err
-	}
-	if err := cfg.checkPrepared(own, others); err != nil {
-		return nil, err
-	}
-	f := &Formation{First: own.Node}
-	f.complete(own, cfg.admit(f, lists, others))
-	return f, a.form(f)
+	return local, nil
 }
 
-// statusesOf returns the whole statuses among some replies.
-func statusesOf(replies []Reply) (all []*NodeStatus) {
-	for _, r := range replies {
-		if r.Status != nil {
-			all = append(all, r.Status)
-		}
-	}
-	return all
-}
-
-const (
-	// stepDownTimeouts is the number of election timeouts after which the nodes of a minority name no leader any more.
-	stepDownTimeouts = 8
-	// askEvery is the pause between two rounds of awaitStepDown.
-	askEvery = 250 * time.Millisecond
-)
-
-// awaitStepDown asks all nodes until none names a leader, or until the leader has outlasted a loss of its majority. The
-// survivors name their leader for a moment after that loss.
-func (a *Agent) awaitStepDown(ctx context.Context, own *NodeStatus) []Reply {
-	end := time.Now().Add(stepDownTimeouts * a.cfg.MinElection)
-	for {
-		late := time.Now().After(end)
-		replies := a.client.askAll(ctx, own)
-		led := slices.ContainsFunc(replies, func(r Reply) bool { return r.heard() != nil && r.heard().Leader != "" })
-		if late || !led || !wait.Sleep(ctx, askEvery) {
-			return replies
-		}
-	}
-}
-
-// refuseLiving returns ErrRefused if the replies show that another cluster may still commit blocks (PROTOCOL F1).
-func (a *Agent) refuseLiving(replies []Reply, o *Options) error {
-	clusters := map[block.Hash][]*NodeStatus{}
-	for _, r := range replies {
-		if s := r.heard(); s != nil && s.Leader != "" && (!s.unproven || a.outranks(s)) {
-			return fmt.Errorf("%w: %.64q at %s belongs to a cluster that has a leader, %.64q; a node with an empty "+
-				"data directory joins that cluster by itself", ErrRefused, s.ID, r.Addr, s.Leader)
-		}
-		if s := r.Status; s != nil {
-			clusters[s.Cluster] = append(clusters[s.Cluster], s)
-		}
-	}
-	// The other nodes keep running. So a majority of them may elect a leader right after it has answered.
-	mayVote := func(s *NodeStatus) bool { return !s.Standby && len(s.Problems) == 0 }
-	for _, r := range replies {
-		switch s := r.Status; {
-		case s != nil && majority(clusters[s.Cluster], mayVote):
-			return fmt.Errorf("%w: %.64q at %s belongs to a cluster with a majority of voters that run, so it can "+
-				"elect a leader without this node: see `status` there", ErrRefused, s.ID, r.Addr)
-		case s != nil || !r.Listens || o.Force:
-		case r.brief == nil:
-			return fmt.Errorf("%w: something listens at %s and does not answer (%s): it may be a paused node; stop "+
-				"it, or use --force if it is no node of this chain", ErrRefused, r.Addr, r.Error)
-		case !slices.Contains(o.Lost, r.brief.ID):
-			return fmt.Errorf("%w: %.64q at %s does not show its chain, because %s; if it has no data, you may "+
-				"name it in --lost instead, and add it afterwards with `member add`",
-				ErrRefused, r.brief.ID, r.Addr, r.Error)
-		}
-	}
-	return nil
-}
-
-// checkChoice returns ErrRefused unless this node is the right one to form the cluster. local has its status, and then
-// those of the directories among the sources. The result is that of memberLists.
-func (c *Config) checkChoice(local, others []*NodeStatus, o *Options) ([]cluster.StoredPeers, error) {
-	own := local[0]
+// checkMembers returns the result of memberLists, or ErrRefused if a member is missing (PROTOCOL F1).
+func (c *Config) checkMembers(local, others []*NodeStatus, o *Options) ([]cluster.StoredPeers, error) {
 	lists := c.memberLists(local, others)
 	if o.Origin != nil {
-		if err := refuseOldDisks(append([]*NodeStatus{own}, others...)); err != nil {
+		if err := refuseOldDisks(append([]*NodeStatus{local[0]}, others...)); err != nil {
 			return nil, err
 		}
 		lists = c.memberLists(nil, nil) // the restored config file has the members; a source has their old keys
 	}
-	if err := cmp.Or(c.refuseSilent(lists, others, o.Lost), c.refuseBetter(local, others)); err != nil {
-		return nil, err
+	return lists, c.refuseSilent(lists, others, o.Lost)
+}
+
+// checkChain returns ErrRefused unless this machine has the chain to go on with (PROTOCOL F2).
+func (a *Agent) checkChain(local, others []*NodeStatus, o *Options) error {
+	if err := a.cfg.refuseBetter(local, others); err != nil {
+		return err
 	}
-	if c.revoked(own.Node, lists) && !o.Force {
-		return nil, fmt.Errorf("%w: the old cluster has removed %s, or has another node key for it than %.16s, so a "+
-			"thief may have this key: recover on another node, or with the newer files of this one; if there is "+
-			"neither, use --force, and replace the key afterwards", ErrRefused, c.ID, block.Key(own.Key))
+	own := local[0]
+	if own.Position.Tip.Height == 0 {
+		return fmt.Errorf("%w: no node that answers has a block: name a copy of the chain with --from", ErrRefused)
 	}
-	if own.Position.Tip.Height == 0 && len(o.Sources) == 0 {
-		return nil, fmt.Errorf("%w: no node that answers has a block: name a copy of the chain with --from", ErrRefused)
+	if own.Intent != nil || len(o.Sources) > 0 || o.Force.Stale {
+		return nil
 	}
-	return lists, nil
+	switch err := a.cfg.checkMarker(a.store); {
+	case errors.Is(err, driver.ErrStaleDir): // its text has the advice for a cluster that works
+		return fmt.Errorf("%w: %s has had a newer data directory than this one: look for it, also under a mount, "+
+			"and name it with --from; if it is gone, use `--force stale`", ErrRefused, own.ID)
+	case err != nil:
+		return fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	return nil
 }
 
 // refuseOldDisks returns ErrRefused if a node has been in a cluster. Its disk may have more blocks than the backup, so
@@ -221,16 +214,22 @@ func (s *NodeStatus) rivals(others []*NodeStatus) []*NodeStatus {
 	return slices.DeleteFunc(slices.Clone(others), s.Formation.lost)
 }
 
-// checkPrepared returns an error if the directory cannot form the cluster after all. A source may have had no block,
-// and Force may have dropped a block that another node has as a final one.
-func (c *Config) checkPrepared(own *NodeStatus, others []*NodeStatus) error {
-	if own.Position.Tip.Height == 0 {
-		return errors.New("this node has no block: name a copy of the chain with --from")
+// checkPrepared returns an error if the directory lacks final blocks that are known to exist, now that it has all
+// blocks of its sources.
+func (c *Config) checkPrepared(own *NodeStatus, others []*NodeStatus, o *Options) error {
+	// The first member of an earlier attempt may have died while the others were fetching its blocks.
+	for _, s := range append([]*NodeStatus{own}, others...) {
+		if f := s.Formation; f != nil && f.Final.Height > own.Position.Tip.Height && !o.Force.Stale {
+			return fmt.Errorf("an earlier recovery has kept the blocks up to %d, and this node has only %d: name "+
+				"its sources and the directories that `reinit` has kept with --from; if they are gone, use `--force "+
+				"stale`", f.Final.Height, own.Position.Tip.Height)
+		}
 	}
+	// Force.Tail may have dropped a block that another node has signed.
 	for _, s := range own.rivals(others) {
 		if s.Final.Height > own.Final.Height && !own.has(s.Final) {
-			return fmt.Errorf("%.64q has the final block %d, which this node cannot keep: run `reinit --force` "+
-				"here and start this node, then stop that one and run this command there", s.ID, s.Final.Height)
+			return fmt.Errorf("%.64q has the final block %d, which this node cannot keep: let this node "+
+				"begin again, then stop that one and run this command there", s.ID, s.Final.Height)
 		}
 	}
 	return nil
