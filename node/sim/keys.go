@@ -84,8 +84,8 @@ func (m *machine) ring() (*keyring.Ring, error) {
 	return keyring.Open(cfg.KeyRing())
 }
 
-// shareValidKey does what the nodes ask for if some machines of a recovery have only revoked keys, or different ones: it
-// exports the key of one that knows better, and puts it into the files of all.
+// shareValidKey does what the nodes ask for if some machines of a recovery have only revoked keys, or different ones:
+// it exports the key of one that knows better, and puts it into the files of all.
 func (c *cluster) shareValidKey(members []*machine) {
 	var best *keyring.Ring
 	for _, m := range members {

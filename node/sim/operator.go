@@ -341,7 +341,7 @@ func (c *cluster) switchSite(f *Fault, m, _ *machine) {
 		return
 	}
 	for _, h := range c.histories[:len(c.histories)-1] {
-		h.Lose(c.history.Formation.Final.Height + 1)
+		h.Lose(c.history.Formation.LostFrom)
 	}
 	if d.rng.IntN(3) > 0 {
 		c.returnPower(first)

@@ -174,7 +174,7 @@ func (d *disaster) recover() {
 	}
 	if d.history != old && !d.intact {
 		for _, h := range d.histories[:len(d.histories)-1] {
-			h.Lose(f.Final.Height + 1)
+			h.Lose(f.LostFrom)
 		}
 	}
 	for _, m := range losers {

@@ -209,6 +209,24 @@ func TestRecoveryRefusesAStaleDirectory(t *testing.T) {
 	})
 }
 
+// The first attempt has signed block 4, which only b had as a durable one. That does not make it the block that the
+// lost machines may have committed.
+func TestRepeatedRecoveryNamesTheFirstLoss(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.loseLeaderAfterReceipt(a, b, c)
+		o := options([]*machine{a, c})
+		p.form(b, o)
+		p.await("the durable block is signed", func() bool { return b.height() == 4 })
+		if f := p.form(b, o); f.Final.Height != 4 || f.LostFrom != 4 {
+			p.problem("I16: the second report is: %v", f)
+		}
+		p.rotate(b, false, false)
+		if f := p.form(b, o); f.LostFrom != 6 {
+			p.problem("the report of a later recovery is: %v", f)
+		}
+	})
+}
+
 // Two operators run the command on both survivors at the same time.
 func TestTwoRecoveriesAtOnce(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {

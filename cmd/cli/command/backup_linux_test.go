@@ -370,7 +370,8 @@ func TestRecoverThreeOfFive(t *testing.T) {
 	s.startNode(1)
 	until(t, s.on(0, recoverStart), "Invited: node2", "Removed: node5", "from height 3 on", "exit 0")
 	s.startNode(0)
-	until(t, s.on(0, "status"), "RECOVERING", "Not joined yet: node2. New machines needed: 1", "`baton reinit`", "exit 2")
+	until(t, s.on(0, "status"), "RECOVERING", "Not joined yet: node2. New machines needed: 1", "`baton reinit`",
+		"exit 2")
 	eventually(t, "the other survivor halts", func() bool { return metric(t, at(s.hosts[1]), "baton_standby") == "1" })
 
 	s.stopStarted(0)

@@ -103,15 +103,15 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) (err error) {
 	if err != nil {
 		return err
 	}
-	text := ""
+	var text strings.Builder
 	for _, x := range written {
 		if c.filesOnly {
-			text += fmt.Sprintf("wrote %s; %s is not admitted\n", filepath.Dir(x.Config), x.ID)
+			fmt.Fprintf(&text, "wrote %s; %s is not admitted\n", filepath.Dir(x.Config), x.ID)
 		} else {
-			text += fmt.Sprintf("%s may join. %s, and start the node there\n", x.ID, copyText(c.admin.program, &x))
+			fmt.Fprintf(&text, "%s may join. %s, and start the node there\n", x.ID, copyText(c.admin.program, &x))
 		}
 	}
-	return output.Result(cmd, c.admin.asJSON, written, "%s%s", text, needsText(&written[0]))
+	return output.Result(cmd, c.admin.asJSON, written, "%s%s", text.String(), needsText(&written[0]))
 }
 
 // copyText tells the operator where the files of a node belong.

@@ -94,7 +94,7 @@ func TestRecoverFromCrashedDir(t *testing.T) {
 	clitest.MustHave(t, refused(t, "run", "--config", conf, "--no-supervise"), "run it again")
 	var report recovery.Formation
 	clitest.ReadJSON(t, good(t, order("--chain-id", "mine", "--from", crashed, "--json")...), &report)
-	if report.Final.Height != 2 || report.Tip.Height != 3 {
+	if report.Final.Height != 2 || report.Tip.Height != 3 || report.LostFrom != 3 {
 		t.Errorf("%+v", report)
 	}
 

@@ -27,8 +27,8 @@ func TestMayLoseBlocks(t *testing.T) {
 		var c api.Cluster
 		for i, base := range x.bases {
 			report := api.NodeReport{Base: base, RetainsFrom: x.retainsFrom}
-			alive := i == 1 || i == 2
-			c.Members = append(c.Members, api.ClusterMember{ID: fmt.Sprint("node", i+1), Alive: alive, NodeReport: report})
+			m := api.ClusterMember{ID: fmt.Sprint("node", i+1), Alive: i == 1 || i == 2, NodeReport: report}
+			c.Members = append(c.Members, m)
 		}
 		if err := MayLoseBlocks(&c, "node1"); (err != nil) != x.refused {
 			t.Errorf("%s: %v", name, err)

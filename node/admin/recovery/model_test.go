@@ -133,7 +133,7 @@ func checkChoice(choose func([]*NodeStatus) *NodeStatus) (states int, err error)
 }
 
 func TestModelOfTheChoice(t *testing.T) {
-	states, err := checkChoice(func(all []*NodeStatus) *NodeStatus { _, chosen := best(all); return chosen })
+	states, err := checkChoice(best)
 	if err != nil || states < 1000 {
 		t.Errorf("%d states: %v", states, err)
 	}
@@ -155,7 +155,7 @@ func TestChoiceHasTheOldBlocks(t *testing.T) {
 	d := disk{chain: "\x01\x01\x01", synced: 1, final: 3}
 	byState, whole := d.status(), d.status()
 	byState.Base = 3
-	if _, chosen := best([]*NodeStatus{byState, whole}); chosen != whole {
+	if chosen := best([]*NodeStatus{byState, whole}); chosen != whole {
 		t.Errorf("the chosen chain begins at block %d", chosen.Base)
 	}
 }

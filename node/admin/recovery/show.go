@@ -141,9 +141,9 @@ func (o *Overview) compare(ctx context.Context, c *client, own chainSource) erro
 			sources[s] = remote{c, r.Addr}
 		}
 	}
-	_, ours := best(nodes[o.Cluster])
+	ours := best(nodes[o.Cluster])
 	for _, id := range others {
-		_, theirs := best(nodes[id])
+		theirs := best(nodes[id])
 		common, err := lastCommon(ctx, sources[ours], sources[theirs],
 			min(ours.Position.Tip.Height, theirs.Position.Tip.Height))
 		f := Fork{Common: common}

@@ -161,7 +161,7 @@ func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
 		return errors.New("the directory has no blocks")
 	}
 	from := a.cfg.local(s.Directory)
-	if _, chosen := best([]*NodeStatus{own, other}); chosen == other {
+	if best([]*NodeStatus{own, other}) == other {
 		return a.adopt(ctx, own, other, from)
 	}
 	return a.adoptFinal(ctx, own, other, from)

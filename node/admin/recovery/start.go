@@ -111,7 +111,7 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 	if err := a.cfg.checkPrepared(own, others, o); err != nil {
 		return nil, err
 	}
-	f := &Formation{First: own.Node}
+	f := &Formation{First: own.Node, LostFrom: a.lostFrom(own, others)}
 	f.complete(own, a.cfg.admit(f, lists, others))
 	return f, a.form(f)
 }
@@ -199,7 +199,7 @@ func (c *Config) refuseBetter(local, others []*NodeStatus) error {
 				"good", ErrRefused, s.ID, s.PeerAddr)
 		}
 	}
-	_, chosen := best(slices.Concat(local, others))
+	chosen := best(slices.Concat(local, others))
 	tip := chosen.Position.Tip
 	if slices.ContainsFunc(local, func(s *NodeStatus) bool { return s.Position.Tip == tip }) {
 		return nil
@@ -233,6 +233,20 @@ func (c *Config) checkPrepared(own *NodeStatus, others []*NodeStatus, o *Options
 		}
 	}
 	return nil
+}
+
+// lostFrom returns the lowest height that may be lost. An earlier attempt has signed the durable blocks of its first
+// member, although the lost machines may have committed others there. If that attempt has never served clients, they
+// have not been told of its loss either, so this report includes it.
+func (a *Agent) lostFrom(own *NodeStatus, others []*NodeStatus) block.Height {
+	from := own.Final.Height + 1
+	served := core.Term(a.keys().Newest().Formed) // a cluster serves clients after its rotation (K5)
+	for _, s := range append([]*NodeStatus{own}, others...) {
+		if f := s.Formation; f != nil && f.Term > served {
+			from = min(from, f.LostFrom)
+		}
+	}
+	return from
 }
 
 // complete sets the chain, the term and the id of a formation (PROTOCOL F3).

@@ -69,10 +69,12 @@ type Formation struct {
 	// Term is above all terms that First and Invited know, and at least the median of their clocks in Unix seconds. So
 	// it is also above the terms that only lost machines knew, and a later recovery has a greater one.
 	Term core.Term `json:"term"`
-	// Final is the newest final block of First. Acknowledged blocks above it may be lost.
+	// Final is the newest final block of First.
 	Final Ref `json:"final"`
 	// Tip is the end of its chain.
 	Tip Ref `json:"tip"`
+	// LostFrom is the lowest height at which an acknowledged block may be lost.
+	LostFrom block.Height `json:"possibly_lost_from"`
 	// Addresses are the peer addresses that First and Invited knew. The new cluster watches them.
 	Addresses []string `json:"addresses"`
 }
@@ -145,7 +147,7 @@ func (f *Formation) String() string {
 		fmt.Fprintf(&b, "Kept: blocks %d to %d, which are on a disk and not known to be final.\n", f.Final.Height+1,
 			f.Tip.Height)
 	}
-	fmt.Fprintf(&b, "Possibly lost: blocks from height %d on that only the lost disks had.\n", f.Final.Height+1)
+	fmt.Fprintf(&b, "Possibly lost: blocks from height %d on that only the lost disks had.\n", f.LostFrom)
 	return b.String() + "Possibly lost: revocations of node keys that only the lost disks had.\n"
 }
 

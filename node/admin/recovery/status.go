@@ -220,13 +220,13 @@ func (s *NodeStatus) has(r Ref) bool {
 	return i < block.Height(len(s.Tail)) && s.Tail[i] == r.Hash
 }
 
-// best returns the newest final block of some chains, and the greatest position among the chains that contain this
-// block (PROTOCOL F2). Of equal chains it returns the one with the most old blocks, which a shorter chain can link
-// to, then the one that is final furthest, and then the first one.
-func best(all []*NodeStatus) (final Ref, chosen *NodeStatus) {
-	final = slices.MaxFunc(all, func(a, b *NodeStatus) int { return cmp.Compare(a.Final.Height, b.Final.Height) }).Final
-	holders := slices.DeleteFunc(slices.Clone(all), func(s *NodeStatus) bool { return !s.has(final) })
-	return final, slices.MaxFunc(holders, func(a, b *NodeStatus) int {
+// best returns the chain with the greatest position among those that contain the newest final block (PROTOCOL F2). Of
+// equal chains it returns the one with the most old blocks, which a shorter chain can link to, then the one that is
+// final furthest, and then the first one.
+func best(all []*NodeStatus) *NodeStatus {
+	newest := slices.MaxFunc(all, func(a, b *NodeStatus) int { return cmp.Compare(a.Final.Height, b.Final.Height) })
+	holders := slices.DeleteFunc(slices.Clone(all), func(s *NodeStatus) bool { return !s.has(newest.Final) })
+	return slices.MaxFunc(holders, func(a, b *NodeStatus) int {
 		return cmp.Or(a.Position.compare(b.Position), cmp.Compare(max(b.Base, 1), max(a.Base, 1)),
 			cmp.Compare(a.Final.Height, b.Final.Height))
 	})

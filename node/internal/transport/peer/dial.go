@@ -208,7 +208,7 @@ func (l *Link) dialTLS(ctx context.Context, r *remote, proto string) (net.Conn, 
 		return nil, nil, err
 	}
 	if proto != Proto { // runOutgoing closes the link's own connections
-		raw = closeWith(r.ctx, raw)
+		raw = closeWith(r.ctx, raw) //nolint:contextcheck // it outlives the dial, but not the admission of r
 	}
 	conn := tls.Client(newNonblockingConn(raw), clientTLS(l.cert, proto, r.key))
 	if err = raw.SetDeadline(time.Now().Add(l.cfg.HandshakeTimeout)); err == nil {
