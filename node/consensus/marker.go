@@ -103,17 +103,17 @@ func wasReplaced(hs *core.HardState, recorded *core.HighWaterMark) bool {
 	return hs.Inc != recorded.Inc && hs.Term < recorded.Term
 }
 
-// Term returns the term in the file, 0 if there is no file. A recovery must form its cluster in a later term, or
+// Recorded returns the mark in the file, zero if there is no file. A recovery must form its cluster in a later term, or
 // CheckDir would refuse the result.
-func (m *Marker) Term() (core.Term, error) {
+func (m *Marker) Recorded() (core.HighWaterMark, error) {
 	if m.path == "" {
-		return 0, nil
+		return core.HighWaterMark{}, nil
 	}
 	recorded, err := m.read()
 	if recorded == nil {
-		return 0, err
+		return core.HighWaterMark{}, err
 	}
-	return recorded.Term, nil
+	return *recorded, nil
 }
 
 // read returns the mark in the file, or nil if there is no file.

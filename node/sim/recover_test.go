@@ -36,7 +36,7 @@ var recoveries = []struct {
 	{"a block is durable and not final", "F2-final-only", "I16:", durableBlock},
 	{"another node has more blocks", "F2-own-chain", "I16:", otherHasMoreBlocks},
 	{"force drops a final block", "F2-drop-final", "I10:", forceDropsFinalBlock},
-	{"the first member dies during a fetch", "F2-drop-final", "I16:", firstMemberDiesDuringFetch},
+	{"the first member dies during a fetch", "F2-incomplete", "I16:", firstMemberDiesDuringFetch},
 	{"clients wait for three voters", "K5-no-wait", "K5:", clientsWaitForVoters},
 	{"an empty node joins", "F3-no-cert", "I14:", emptyNodeJoins},
 	{"the old machines return", "F4-no-halt", "I10:", oldMachinesReturn},
@@ -114,7 +114,9 @@ func (p *payer) form(m *machine, o recovery.Options) *recovery.Formation {
 // recoverAlone makes m the only voter of a new cluster, and lets it go on without others.
 func (p *payer) recoverAlone(m *machine, archives ...[]byte) {
 	p.t.Helper()
-	p.form(m, options(p.without(m), archives...))
+	o := options(p.without(m), archives...)
+	o.Force.Stale = len(archives) > 0 // they may be older than the lost directory
+	p.form(m, o)
 	if !allReady([]*machine{m}) {
 		p.rotate(m, false, false)
 	}
@@ -212,7 +214,10 @@ func survivorMissedNewMember(p *payer, a, b, c *machine) {
 		p.problem("the machine with the best chain is told to stop: %s", added.node().Cluster().Verdict.Text)
 	}
 	p.halt(c)
-	p.refuses("I16", c, options([]*machine{a, b}), strconv.Quote(added.id)+" at")
+	o := options([]*machine{a, b})
+	p.refuses("I16", c, o, strconv.Quote(added.id)+" at")
+	time.AfterFunc(3*time.Second, func() { added.kill(false) }) // after its call, and before it is asked
+	p.refuses("I16", c, o, "no answer from "+added.id)
 }
 
 // The directory of b has joined the recovered cluster, and has got none of its blocks yet. Only a backup has some.

@@ -140,7 +140,7 @@ func (d *disaster) startInterrupted(m *machine, members []*machine) (f *recovery
 	// A stale copy may be all that is left, and an old backup may lack the key of the last blocks.
 	for range 2 {
 		text := fmt.Sprint(err)
-		stale, tail := strings.Contains(text, "--force stale") && !d.intact, strings.Contains(text, "--force tail")
+		stale, tail := strings.Contains(text, "--force stale"), strings.Contains(text, "--force tail")
 		if !stale && !tail {
 			break
 		}

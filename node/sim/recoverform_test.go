@@ -144,6 +144,32 @@ func TestRecoveryAfterRootRotation(t *testing.T) {
 	})
 }
 
+// The empty node has got the present key in its files. Its own chain is at block 0, so it fetches the first key from
+// the other survivor, and does not know that the root key has revoked that one.
+func TestEmptyNodeWithARevokedKeyAnswers(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, _, c *machine) {
+		first := block.KeyOf(c.config.ProcessorKey)
+		p.rotate(a, true, false)
+		p.await("all have the block", p.settled())
+		ring, err := a.ring()
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		lose(c)
+		c.wipe()
+		c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()
+		a.kill(false)
+		c.start()
+		p.await("the node has the revoked key", func() bool {
+			ring, err := c.ring()
+			return err == nil && ring.Key(first) != nil
+		})
+		if f := p.form(a, options(nil)); len(f.Invited) != 2 {
+			p.problem("the recovery invites %+v", f.Invited)
+		}
+	})
+}
+
 // No machine has the present key. The members join first, because the grant of the root key ends the wait for them.
 func TestMembersJoinBeforeTheGrant(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
@@ -195,6 +221,7 @@ func TestRecoveryFromALaterState(t *testing.T) {
 // An old volume is mounted over the directory of a recovered cluster, and then the other machines are lost.
 func TestRecoveryRefusesAStaleDirectory(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		old := p.export(a, false)
 		lose(b, c)
 		p.halt(a)
 		volume := a.disk.Backup(dataDir)
@@ -204,6 +231,14 @@ func TestRecoveryRefusesAStaleDirectory(t *testing.T) {
 		o := options([]*machine{b, c})
 		o.Force = recovery.Force{Listener: true, Key: true, Tail: true}
 		p.refuses("I16", a, o, "--force stale")
+		o.Sources = options(nil, old).Sources // a source without the newer blocks changes nothing about that
+		if _, err := a.recoverStart(o); err == nil || !strings.Contains(err.Error(), "--force stale") {
+			p.problem("I16: with an old archive: %v", err)
+		}
+		o.Sources = nil
+		if _, err := a.recoverStart(o); err == nil || !strings.Contains(err.Error(), "--force stale") {
+			p.problem("I16: after a failed attempt: %v", err)
+		}
 		o.Force = recovery.Force{Stale: true}
 		p.form(a, o)
 	})
@@ -224,6 +259,29 @@ func TestRepeatedRecoveryNamesTheFirstLoss(t *testing.T) {
 		if f := p.form(b, o); f.LostFrom != 6 {
 			p.problem("the report of a later recovery is: %v", f)
 		}
+	})
+}
+
+// The survivor c was down while the cluster used the root key and got a new machine. The two share no key.
+func TestSurvivorMissedARootRotation(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.halt(c)
+		p.rotate(a, true, true)
+		p.pay(a, 60)
+		ring, err := a.ring()
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		added := p.newProcessor(*a.config)
+		added.config.ProcessorKey, added.config.ProcessorKeyFrom = ring.Present()
+		p.machines = append(p.machines, added)
+		*added.config = layout(*added.config, added.addr, p.machines)
+		p.setRoutes()
+		p.add(added)
+		added.start()
+		p.await("the new machine has the blocks", func() bool { return added.height() == a.height() })
+		lose(a, b)
+		p.refuses("I16", c, options([]*machine{a, b}), "does not show its chain")
 	})
 }
 

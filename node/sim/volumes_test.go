@@ -21,8 +21,8 @@ func (p *payer) join(m *machine) {
 	m.start()
 	p.add(m)
 	p.await(m.id+" has joined", func() bool {
-		term, err := m.marker().Term()
-		return err == nil && allReady([]*machine{m}) && m.node().Status().Term == uint64(term)
+		mark, err := m.marker().Recorded()
+		return err == nil && allReady([]*machine{m}) && m.node().Status().Term == uint64(mark.Term)
 	})
 }
 

@@ -54,7 +54,7 @@ type Agent struct {
 	changed  chan struct{}           // holds one element after a change of state
 	stored   atomic.Pointer[keyList] // see keys
 	recorded cluster.StoredPeers     // the file in state_dir, which outlasts the loss of the data directory
-	marked   core.Term               // of the marker at the start; a recovery must exceed it (R3.5)
+	marked   core.HighWaterMark      // the marker at the start; a recovery must exceed its term (R3.5)
 
 	mu        sync.Mutex
 	state     State
@@ -96,7 +96,7 @@ func newAgent(cfg Config, store *blockstore.Store) (a *Agent, err error) {
 		return nil, err
 	}
 	// The next start of the node reports a damaged marker.
-	a.marked, _ = consensus.NewMarker(cfg.Disk, cfg.StateDir, cfg.ID, cfg.ChainID).Term()
+	a.marked, _ = consensus.NewMarker(cfg.Disk, cfg.StateDir, cfg.ID, cfg.ChainID).Recorded()
 	a.client = newClient(&cfg)
 	return a, nil
 }
@@ -123,7 +123,7 @@ func (a *Agent) Status() (*NodeStatus, error) {
 	s.Members = newestKeys(a.recorded, s.Members)
 	s.Addresses = union(s.Addresses, peerAddrs(s.Members))
 	a.cfg.describe(s)
-	s.Term = max(s.Term, a.marked)
+	s.Term = max(s.Term, a.marked.Term)
 	if s.Standby = a.member == nil; !s.Standby {
 		s.Leader = a.member.Status().Leader
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // ErrRefused is returned by Start when the old cluster may still be alive, or when this node must not form the new
-// one. The chain in the directory is unchanged, unless there was none.
+// one. The chain in the directory is unchanged, unless sources had to be read first.
 var ErrRefused = errors.New("recovery refused")
 
 // Options are an operator's choices for [Start].
@@ -59,8 +59,8 @@ func Start(ctx context.Context, cfg Config, o Options) (_ *Formation, err error)
 	}
 	f, err := a.recoverChain(ctx, &o)
 	if err != nil && a.state.Intent != nil {
-		return nil, fmt.Errorf("%w; the node does not start until `recover start` has succeeded, or until `reinit "+
-			"--force` has moved its directory aside", err)
+		return nil, fmt.Errorf("%w; the node does not start until `recover start` has succeeded here, so to "+
+			"let it run for a recovery elsewhere, move its directory aside with `reinit --force`", err)
 	}
 	return f, err
 }
@@ -76,7 +76,7 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 	if err != nil {
 		return nil, err
 	}
-	own.Addresses = union(own.Addresses, callers)
+	own.Addresses = union(own.Addresses, peerAddrs(callers))
 	replies := a.awaitStepDown(ctx, own)
 	if err := errors.Join(ctx.Err(), a.refuseLiving(replies, o)); err != nil {
 		return nil, err
@@ -86,17 +86,26 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 	if err != nil {
 		return nil, err
 	}
+	if err := a.cfg.refuseSilent(append(slices.Clip(lists), callers), others, o.Lost); err != nil {
+		return nil, err
+	}
 	// The height of an archive is known only after it is read. An empty directory loses nothing by reading it first.
 	readFirst := own.Position.Tip.Height == 0 && len(o.Sources) > 0
 	if !readFirst {
-		if err := a.checkChain(local, others, o); err != nil {
+		if err := a.cfg.refuseBetter(local, others); err != nil {
 			return nil, err
 		}
 	}
 	if err := a.cfg.refuseRevoked(own.Node, lists, o); err != nil {
 		return nil, err
 	}
+	if len(o.Sources) == 0 {
+		if err := a.refuseIncomplete(own, others, o); err != nil {
+			return nil, err
+		}
+	}
 
+	// From here on the directory changes, and the checks that had to wait for the sources follow.
 	if err := a.prepare(ctx, Intent{Position: own.Position, Addresses: own.Addresses}, o); err != nil {
 		return nil, err
 	}
@@ -104,11 +113,16 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 		return nil, err
 	}
 	if readFirst {
-		if err := a.checkChain([]*NodeStatus{own}, others, o); err != nil {
+		if err := a.cfg.refuseBetter([]*NodeStatus{own}, others); err != nil {
 			return nil, err
 		}
 	}
-	if err := a.cfg.checkPrepared(own, others, o); err != nil {
+	if len(o.Sources) > 0 {
+		if err := a.refuseIncomplete(own, others, o); err != nil {
+			return nil, err
+		}
+	}
+	if err := a.cfg.refuseDroppedFinal(own, others); err != nil {
 		return nil, err
 	}
 	f := &Formation{First: own.Node, LostFrom: a.lostFrom(own, others)}
@@ -141,36 +155,41 @@ func (a *Agent) localStatuses(o *Options) ([]*NodeStatus, error) {
 	return local, nil
 }
 
-// checkMembers returns the result of memberLists, or ErrRefused if a member is missing (PROTOCOL F1).
+// checkMembers returns the result of memberLists. After a restore it returns ErrRefused if a node is not new.
 func (c *Config) checkMembers(local, others []*NodeStatus, o *Options) ([]cluster.StoredPeers, error) {
-	lists := c.memberLists(local, others)
-	if o.Origin != nil {
-		if err := refuseOldDisks(append([]*NodeStatus{local[0]}, others...)); err != nil {
-			return nil, err
-		}
-		lists = c.memberLists(nil, nil) // the restored config file has the members; a source has their old keys
+	if o.Origin == nil {
+		return c.memberLists(local, others), nil
 	}
-	return lists, c.refuseSilent(lists, others, o.Lost)
+	// The restored config file has the members. A source has their old keys.
+	return c.memberLists(nil, nil), refuseOldDisks(append([]*NodeStatus{local[0]}, others...))
 }
 
-// checkChain returns ErrRefused unless this machine has the chain to go on with (PROTOCOL F2).
-func (a *Agent) checkChain(local, others []*NodeStatus, o *Options) error {
-	if err := a.cfg.refuseBetter(local, others); err != nil {
-		return err
-	}
-	own := local[0]
-	if own.Position.Tip.Height == 0 {
+// refuseIncomplete returns ErrRefused if the chain is empty, or lacks blocks of which this machine or another one has
+// a record. They are probably on a disk that is left (PROTOCOL F2).
+func (a *Agent) refuseIncomplete(own *NodeStatus, others []*NodeStatus, o *Options) error {
+	tip := own.Position.Tip.Height
+	if tip == 0 {
 		return fmt.Errorf("%w: no node that answers has a block: name a copy of the chain with --from", ErrRefused)
 	}
-	if own.Intent != nil || len(o.Sources) > 0 || o.Force.Stale {
+	if o.Force.Stale {
 		return nil
 	}
-	switch err := a.cfg.checkMarker(a.store); {
-	case errors.Is(err, driver.ErrStaleDir): // its text has the advice for a cluster that works
+	// The first member of an earlier attempt may have died while the others were fetching its blocks.
+	for _, s := range append([]*NodeStatus{own}, others...) {
+		if f := s.Formation; f != nil && f.Final.Height > tip {
+			return fmt.Errorf("%w: an earlier recovery has kept the blocks up to %d, and this node has only %d: "+
+				"name its sources and the directories that `reinit` has kept with --from; if they are gone, use "+
+				"`--force stale`", ErrRefused, f.Final.Height, tip)
+		}
+	}
+	// The marker's own check fits only a directory that no command has changed. Otherwise the heights are compared.
+	stale := block.Height(a.marked.Pos.Height) > tip
+	if own.Intent == nil && own.inCluster() {
+		stale = errors.Is(a.cfg.checkMarker(a.store), driver.ErrStaleDir)
+	}
+	if stale {
 		return fmt.Errorf("%w: %s has had a newer data directory than this one: look for it, also under a mount, "+
 			"and name it with --from; if it is gone, use `--force stale`", ErrRefused, own.ID)
-	case err != nil:
-		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	return nil
 }
@@ -204,8 +223,8 @@ func (c *Config) refuseBetter(local, others []*NodeStatus) error {
 	if slices.ContainsFunc(local, func(s *NodeStatus) bool { return s.Position.Tip == tip }) {
 		return nil
 	}
-	return fmt.Errorf("%w: %.64q at %.64s has a better chain, up to block %d: start this node again, then stop that "+
-		"one and run this command there", ErrRefused, chosen.ID, chosen.PeerAddr, tip.Height)
+	return fmt.Errorf("%w: %.64q at %.64s has a better chain, up to block %d: let this node run again, then stop "+
+		"that one and run this command there", ErrRefused, chosen.ID, chosen.PeerAddr, tip.Height)
 }
 
 // rivals returns the nodes whose chains count against this one. That is all but those with the history that the last
@@ -214,18 +233,11 @@ func (s *NodeStatus) rivals(others []*NodeStatus) []*NodeStatus {
 	return slices.DeleteFunc(slices.Clone(others), s.Formation.lost)
 }
 
-// checkPrepared returns an error if the directory lacks final blocks that are known to exist, now that it has all
-// blocks of its sources.
-func (c *Config) checkPrepared(own *NodeStatus, others []*NodeStatus, o *Options) error {
-	// The first member of an earlier attempt may have died while the others were fetching its blocks.
-	for _, s := range append([]*NodeStatus{own}, others...) {
-		if f := s.Formation; f != nil && f.Final.Height > own.Position.Tip.Height && !o.Force.Stale {
-			return fmt.Errorf("an earlier recovery has kept the blocks up to %d, and this node has only %d: name "+
-				"its sources and the directories that `reinit` has kept with --from; if they are gone, use `--force "+
-				"stale`", f.Final.Height, own.Position.Tip.Height)
-		}
+// refuseDroppedFinal returns an error if Force.Tail has dropped a block that another node has signed.
+func (c *Config) refuseDroppedFinal(own *NodeStatus, others []*NodeStatus) error {
+	if own.Position.Tip.Height == 0 {
+		return errors.New("no block is left: name a copy of the chain with --from")
 	}
-	// Force.Tail may have dropped a block that another node has signed.
 	for _, s := range own.rivals(others) {
 		if s.Final.Height > own.Final.Height && !own.has(s.Final) {
 			return fmt.Errorf("%.64q has the final block %d, which this node cannot keep: let this node "+

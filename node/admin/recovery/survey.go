@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"sync"
@@ -11,7 +12,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -21,46 +24,62 @@ import (
 // that it knows once in watchEvery, and its last attempt may still wait for its connection.
 const listenFor = 2*watchEvery + dialTimeout
 
-// callers collects the addresses of the nodes that call. It gives them no status: a node on which Start runs must count
-// as silent, so that two commands at once refuse each other.
+// maxCallers bounds the nodes that Start learns of by their calls. The holder of a processor key can invent any number.
+const maxCallers = 64
+
+// callers collects the nodes that call. It gives them no status: a node on which Start runs must count as silent, so
+// that two commands at once refuse each other.
 type callers struct {
-	client *client
+	agent *Agent
 
 	mu    sync.Mutex
-	addrs []string
+	nodes cluster.StoredPeers // with ids and peer addresses only
 }
 
 // ServeConn implements peer.ConnServer.
 func (c *callers) ServeConn(_ context.Context, conn net.Conn, secret block.Key) {
+	proven := c.agent.client.proves(secret)
+	from := io.LimitReader(conn, maxBriefBytes)
+	if proven {
+		from = conn
+	}
 	var q request
-	if !c.client.proves(secret) || readMessage(conn, &q) != nil {
+	if readMessage(from, &q) != nil {
 		return
 	}
-	if q.Status != nil {
-		c.mu.Lock()
-		c.addrs = append(c.addrs, q.Status.PeerAddr)
-		c.mu.Unlock()
+	// A node that has followed a grant of the root keys may share no key with this one any more. The grant counts then.
+	if s := q.Status; s != nil && (proven || c.agent.outranks(s)) {
+		c.add(s.Node)
 	}
 	_ = writeMessage(conn, answer{Error: "`recover start` runs there"}) // the other side reports a missing answer
 }
 
-// awaitCallers listens on the peer port, and returns the addresses of the nodes that call meanwhile. This node may have
-// been down while they became members, and they may have the newest blocks.
-func (a *Agent) awaitCallers(ctx context.Context) ([]string, error) {
-	found := &callers{client: a.client}
+func (c *callers) add(n Node) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, known := c.nodes.Find(n.ID)
+	if !known && len(c.nodes.Peers) < maxCallers && max(len(n.ID), len(n.PeerAddr)) <= peerapi.MaxAddrBytes {
+		c.nodes.Peers = append(c.nodes.Peers, cluster.StoredPeer{ID: n.ID, Peer: n.PeerAddr})
+	}
+}
+
+// awaitCallers listens on the peer port, and returns the nodes that call meanwhile. This node may have been down while
+// they became members, and they may have the newest blocks.
+func (a *Agent) awaitCallers(ctx context.Context) (cluster.StoredPeers, error) {
+	found := &callers{agent: a}
 	cfg := a.cfg.Peer
 	cfg.Peers = []peer.Peer{cfg.Self()}
 	cfg.Shared = a.client.protocol.ServedBy(found)
 	link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop()) //nolint:contextcheck // it runs until Close
 	if err != nil {
-		return nil, fmt.Errorf("peer link: %w", err)
+		return cluster.StoredPeers{}, fmt.Errorf("peer link: %w", err)
 	}
 	link.Start()
 	wait.Sleep(ctx, listenFor)
 	err = link.Close()
 	found.mu.Lock()
 	defer found.mu.Unlock()
-	return found.addrs, err
+	return found.nodes, err
 }
 
 // statusesOf returns the whole statuses among some replies.

@@ -82,6 +82,8 @@ type holder struct{ served chan struct{} }
 
 func (holder) Keys() []ed25519.PrivateKey { return []ed25519.PrivateKey{keyOf(9)} }
 
+func (holder) Revoked(block.Key) bool { return false }
+
 func (h holder) ServeConn(_ context.Context, conn net.Conn, _ block.Key) {
 	h.served <- struct{}{}
 	_, _ = io.Copy(io.Discard, conn)

@@ -22,8 +22,12 @@ type ConnServer interface {
 	ServeConn(ctx context.Context, conn net.Conn, secret block.Key)
 }
 
-// Secrets returns the secrets of a [SharedProtocol], the preferred one first: *keyring.Ring.
-type Secrets interface{ Keys() []ed25519.PrivateKey }
+// Secrets has the secrets of a [SharedProtocol]: *keyring.Ring.
+type Secrets interface {
+	// Keys returns all secrets, the revoked ones last.
+	Keys() []ed25519.PrivateKey
+	Revoked(key block.Key) bool
+}
 
 // SharedProtocol is a protocol on the peer port in which both sides prove the same secret. Each secret has an ALPN name
 // and a TLS key, both derived from it. The client offers all its names, and the server chooses. Two sides
@@ -55,14 +59,24 @@ func (p *SharedProtocol) alpn(secret ed25519.PrivateKey) string {
 	return fmt.Sprintf("%s/%.16s", p.name, block.KeyOf(secret).String())
 }
 
-// choose returns the preferred secret among some ALPN names, nil if there is none.
-func (p *SharedProtocol) choose(names ...string) ed25519.PrivateKey {
-	for _, secret := range append(slices.Clip(p.secrets.Keys()), p.open) {
-		if slices.Contains(names, p.alpn(secret)) {
+// choose returns the secret of one of some ALPN names, nil if there is none. It takes the first name that is not
+// revoked here. A client lists its revoked secrets last, so the result is valid for both sides if any is, also if one
+// side has not learned of a revocation yet.
+func (p *SharedProtocol) choose(names ...string) (chosen ed25519.PrivateKey) {
+	byName := map[string]ed25519.PrivateKey{p.alpn(p.open): p.open}
+	for _, secret := range p.secrets.Keys() {
+		byName[p.alpn(secret)] = secret
+	}
+	for _, name := range names {
+		secret := byName[name]
+		if secret != nil && !secret.Equal(p.open) && !p.secrets.Revoked(block.KeyOf(secret)) {
 			return secret
 		}
+		if chosen == nil {
+			chosen = secret
+		}
 	}
-	return nil
+	return chosen
 }
 
 func (p *SharedProtocol) tlsKey(secret ed25519.PrivateKey) ed25519.PrivateKey {
