@@ -218,14 +218,17 @@ func TestRecoveryFromALaterState(t *testing.T) {
 	})
 }
 
-// An old volume is mounted over the directory of a recovered cluster, and then the other machines are lost.
+// An old volume is mounted over the directory of a recovered cluster, and then the other machines are lost. The volume
+// has more blocks than that directory.
 func TestRecoveryRefusesAStaleDirectory(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
 		old := p.export(a, false)
+		p.pay(a, 3)
 		lose(b, c)
 		p.halt(a)
 		volume := a.disk.Backup(dataDir)
-		p.recoverAlone(a)
+		a.empty()
+		p.recoverAlone(a, old)
 		p.halt(a)
 		a.disk.Restore(volume)
 		o := options([]*machine{b, c})
@@ -265,6 +268,7 @@ func TestRepeatedRecoveryNamesTheFirstLoss(t *testing.T) {
 // The survivor c was down while the cluster used the root key and got a new machine. The two share no key.
 func TestSurvivorMissedARootRotation(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		file := p.export(a, false)
 		p.halt(c)
 		p.rotate(a, true, true)
 		p.pay(a, 60)
@@ -282,6 +286,8 @@ func TestSurvivorMissedARootRotation(t *testing.T) {
 		p.await("the new machine has the blocks", func() bool { return added.height() == a.height() })
 		lose(a, b)
 		p.refuses("I16", c, options([]*machine{a, b}), "does not show its chain")
+		c.empty()
+		p.refuses("I16", c, options([]*machine{a, b}, file), "does not show its chain")
 	})
 }
 

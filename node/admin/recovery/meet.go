@@ -187,9 +187,10 @@ func (a *Agent) outranks(s *NodeStatus) bool {
 	if r.Serial <= max(before.Newest().Serial, a.keys().Newest().Serial, a.cfg.Keys.Serial()) {
 		return false
 	}
-	zero, err := a.store.Block(0)
-	if err == nil {
-		_, err = before.Append(zero.Hash(), r)
+	genesis := a.genesis
+	if zero, err := a.store.Block(0); err == nil {
+		genesis = zero.Hash()
 	}
+	_, err := before.Append(genesis, r)
 	return err == nil
 }

@@ -107,7 +107,10 @@ func (c *Config) inspect(r *blockstore.Reader) (*NodeStatus, error) {
 	}
 	problems := []error{r.Unusable()}
 	if s.Intent == nil {
-		problems = append(problems, c.checkMarker(r))
+		synced, height, _ := r.Position()
+		position := core.Position{Synced: core.Term(synced), Height: uint64(height)}
+		marker := consensus.NewMarker(c.Disk, c.StateDir, c.ID, c.ChainID)
+		problems = append(problems, marker.CheckDir(r.Election(), position))
 	}
 	for _, err := range problems {
 		if err != nil {
@@ -115,13 +118,6 @@ func (c *Config) inspect(r *blockstore.Reader) (*NodeStatus, error) {
 		}
 	}
 	return s, nil
-}
-
-// checkMarker returns an error if a directory has less than the marker of this node records (PROTOCOL R3).
-func (c *Config) checkMarker(dir directory) error {
-	synced, height, _ := dir.Position()
-	position := core.Position{Synced: core.Term(synced), Height: uint64(height)}
-	return consensus.NewMarker(c.Disk, c.StateDir, c.ID, c.ChainID).CheckDir(dir.Election(), position)
 }
 
 // compare sets Forks. own has the blocks of this node.

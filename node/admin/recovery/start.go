@@ -34,7 +34,7 @@ type Options struct {
 
 // Force has the refusals that the operator overrules. Each has its own switch, because each has its own price.
 type Force struct {
-	// Listener ignores addresses that accept a connection and give no status.
+	// Listener ignores addresses that accept a connection and give no status, and callers without a valid key.
 	Listener bool
 	// Key accepts this node's key although the old cluster has revoked it.
 	Key bool
@@ -72,7 +72,8 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 		return nil, err
 	}
 	own := local[0]
-	callers, err := a.awaitCallers(ctx)
+	a.genesis = a.cfg.genesisOf(local, o)
+	callers, err := a.awaitCallers(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -99,8 +100,9 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 	if err := a.cfg.refuseRevoked(own.Node, lists, o); err != nil {
 		return nil, err
 	}
+	earlier := formationsOf(slices.Concat(local, others))
 	if len(o.Sources) == 0 {
-		if err := a.refuseIncomplete(own, others, o); err != nil {
+		if err := a.refuseIncomplete(own, earlier, o); err != nil {
 			return nil, err
 		}
 	}
@@ -118,14 +120,14 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 		}
 	}
 	if len(o.Sources) > 0 {
-		if err := a.refuseIncomplete(own, others, o); err != nil {
+		if err := a.refuseIncomplete(own, earlier, o); err != nil {
 			return nil, err
 		}
 	}
 	if err := a.cfg.refuseDroppedFinal(own, others); err != nil {
 		return nil, err
 	}
-	f := &Formation{First: own.Node, LostFrom: a.lostFrom(own, others)}
+	f := &Formation{First: own.Node, LostFrom: a.lostFrom(own, earlier)}
 	f.complete(own, a.cfg.admit(f, lists, others))
 	return f, a.form(f)
 }
@@ -155,6 +157,32 @@ func (a *Agent) localStatuses(o *Options) ([]*NodeStatus, error) {
 	return local, nil
 }
 
+// genesisOf returns the hash of block 0 from the directories of this machine, from the operator, or else from the
+// application. It is zero if none of them has it.
+func (c *Config) genesisOf(local []*NodeStatus, o *Options) block.Hash {
+	for _, s := range local {
+		if !s.Genesis.IsZero() {
+			return s.Genesis
+		}
+	}
+	if o.Genesis.IsZero() {
+		if zero, _, err := c.Executor.Genesis(nil); err == nil { // the import of an archive reports the error
+			return zero.Hash()
+		}
+	}
+	return o.Genesis
+}
+
+// formationsOf returns the earlier recoveries that some directories remember.
+func formationsOf(nodes []*NodeStatus) (all []*Formation) {
+	for _, s := range nodes {
+		if s.Formation != nil {
+			all = append(all, s.Formation)
+		}
+	}
+	return all
+}
+
 // checkMembers returns the result of memberLists. After a restore it returns ErrRefused if a node is not new.
 func (c *Config) checkMembers(local, others []*NodeStatus, o *Options) ([]cluster.StoredPeers, error) {
 	if o.Origin == nil {
@@ -166,7 +194,7 @@ func (c *Config) checkMembers(local, others []*NodeStatus, o *Options) ([]cluste
 
 // refuseIncomplete returns ErrRefused if the chain is empty, or lacks blocks of which this machine or another one has
 // a record. They are probably on a disk that is left (PROTOCOL F2).
-func (a *Agent) refuseIncomplete(own *NodeStatus, others []*NodeStatus, o *Options) error {
+func (a *Agent) refuseIncomplete(own *NodeStatus, earlier []*Formation, o *Options) error {
 	tip := own.Position.Tip.Height
 	if tip == 0 {
 		return fmt.Errorf("%w: no node that answers has a block: name a copy of the chain with --from", ErrRefused)
@@ -175,19 +203,18 @@ func (a *Agent) refuseIncomplete(own *NodeStatus, others []*NodeStatus, o *Optio
 		return nil
 	}
 	// The first member of an earlier attempt may have died while the others were fetching its blocks.
-	for _, s := range append([]*NodeStatus{own}, others...) {
-		if f := s.Formation; f != nil && f.Final.Height > tip {
+	for _, f := range earlier {
+		if f.Final.Height > tip {
 			return fmt.Errorf("%w: an earlier recovery has kept the blocks up to %d, and this node has only %d: "+
 				"name its sources and the directories that `reinit` has kept with --from; if they are gone, use "+
 				"`--force stale`", ErrRefused, f.Final.Height, tip)
 		}
 	}
-	// The marker's own check fits only a directory that no command has changed. Otherwise the heights are compared.
-	stale := block.Height(a.marked.Pos.Height) > tip
-	if own.Intent == nil && own.inCluster() {
-		stale = errors.Is(a.cfg.checkMarker(a.store), driver.ErrStaleDir)
-	}
-	if stale {
+	// A volume that has returned after a recovery may even be longer than the directory that had replaced it. It counts
+	// only if a source has continued it with blocks of a later term.
+	hs, _ := driver.DecodeState(a.store.Election()) // an empty directory has none
+	replaced := own.inCluster() && hs.Inc != a.marked.Inc && hs.Term < a.marked.Term && own.Position.Synced <= hs.Term
+	if replaced || block.Height(a.marked.Pos.Height) > tip {
 		return fmt.Errorf("%w: %s has had a newer data directory than this one: look for it, also under a mount, "+
 			"and name it with --from; if it is gone, use `--force stale`", ErrRefused, own.ID)
 	}
@@ -250,11 +277,11 @@ func (c *Config) refuseDroppedFinal(own *NodeStatus, others []*NodeStatus) error
 // lostFrom returns the lowest height that may be lost. An earlier attempt has signed the durable blocks of its first
 // member, although the lost machines may have committed others there. If that attempt has never served clients, they
 // have not been told of its loss either, so this report includes it.
-func (a *Agent) lostFrom(own *NodeStatus, others []*NodeStatus) block.Height {
+func (a *Agent) lostFrom(own *NodeStatus, earlier []*Formation) block.Height {
 	from := own.Final.Height + 1
 	served := core.Term(a.keys().Newest().Formed) // a cluster serves clients after its rotation (K5)
-	for _, s := range append([]*NodeStatus{own}, others...) {
-		if f := s.Formation; f != nil && f.Term > served {
+	for _, f := range earlier {
+		if f.Term > served {
 			from = min(from, f.LostFrom)
 		}
 	}

@@ -30,7 +30,8 @@ const maxCallers = 64
 // callers collects the nodes that call. It gives them no status: a node on which Start runs must count as silent, so
 // that two commands at once refuse each other.
 type callers struct {
-	agent *Agent
+	agent      *Agent
+	provenOnly bool // everybody can repeat a grant of the root keys, so the operator can ignore such callers
 
 	mu    sync.Mutex
 	nodes cluster.StoredPeers // with ids and peer addresses only
@@ -48,7 +49,7 @@ func (c *callers) ServeConn(_ context.Context, conn net.Conn, secret block.Key) 
 		return
 	}
 	// A node that has followed a grant of the root keys may share no key with this one any more. The grant counts then.
-	if s := q.Status; s != nil && (proven || c.agent.outranks(s)) {
+	if s := q.Status; s != nil && (proven || !c.provenOnly && c.agent.outranks(s)) {
 		c.add(s.Node)
 	}
 	_ = writeMessage(conn, answer{Error: "`recover start` runs there"}) // the other side reports a missing answer
@@ -65,8 +66,8 @@ func (c *callers) add(n Node) {
 
 // awaitCallers listens on the peer port, and returns the nodes that call meanwhile. This node may have been down while
 // they became members, and they may have the newest blocks.
-func (a *Agent) awaitCallers(ctx context.Context) (cluster.StoredPeers, error) {
-	found := &callers{agent: a}
+func (a *Agent) awaitCallers(ctx context.Context, o *Options) (cluster.StoredPeers, error) {
+	found := &callers{agent: a, provenOnly: o.Force.Listener}
 	cfg := a.cfg.Peer
 	cfg.Peers = []peer.Peer{cfg.Self()}
 	cfg.Shared = a.client.protocol.ServedBy(found)
