@@ -216,6 +216,9 @@ func (c *cluster) restoreBackup(f *Fault, m, _ *machine) {
 	if len(m.backups) == 0 || !c.calm() {
 		return
 	}
+	// The copy must lack more than an acknowledgement that the power failure loses on its way: nobody remembers that.
+	before := m.height()
+	c.until(youngestSnapshot, func() bool { return m.height() > before })
 	<-time.After(youngestSnapshot)
 	i := f.random().IntN(len(m.backups))
 	b := m.backups[i]
