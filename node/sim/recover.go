@@ -39,8 +39,9 @@ type disaster struct {
 	archives map[*machine]*bytes.Buffer
 	// newFiles are those that a machine gets if the recovery does not invite it.
 	newFiles map[*machine]node.Config
-	final    block.Height // the greatest final height that the remaining machines have certainly
-	intact   bool         // a majority of the old voters is left, so no block may be lost
+	attempts []*judge.History // of the clusters that this recovery has formed
+	final    block.Height     // the greatest final height that the remaining machines have certainly
+	intact   bool             // a majority of the old voters is left, so no block may be lost
 }
 
 func (c *cluster) newDisaster(f *Fault) *disaster {
@@ -276,7 +277,9 @@ func (d *disaster) meet(old *judge.History, members, former []*machine) (losers 
 		d.problem("recover show lists %d other clusters", len(forks))
 	} else if d.rng.IntN(2) == 0 {
 		winners, losers = losers, winners
-		d.history.Lose(forks[0].Common + 1)
+		for _, h := range d.attempts {
+			h.Lose(forks[0].Common + 1)
+		}
 		d.history = old
 	}
 	m := oneOf(d.rng, winners...)

@@ -72,6 +72,7 @@ func (d *disaster) shuffled(machines []*machine) (all []*machine) {
 func (d *disaster) form(members []*machine, first *machine) (*machine, *recovery.Formation) {
 	d.history = &judge.History{}
 	d.histories = append(d.histories, d.history)
+	d.attempts = append(d.attempts, d.history)
 	for range members {
 		for _, m := range members {
 			if m != first {
