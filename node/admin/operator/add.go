@@ -15,7 +15,10 @@ import (
 // Add writes the files of new nodes, and admits their keys. A node may have the id and the address of a removed node.
 // After an error no files remain, and Add may be repeated: it gives a node that is only invited a new key.
 func (n *Node) Add(ctx context.Context, nodes []config.NewNode) ([]config.JoinResult, error) {
-	// The node may have been started a moment ago, as it has after a recovery.
+	if err := n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status)); err != nil {
+		return nil, err
+	}
+	// The node may not lead yet, as right after a recovery.
 	c, err := n.AwaitSafe(ctx, n.Timeout, func(c *api.Cluster) error {
 		if c.Leader == "" {
 			return fmt.Errorf("the cluster has no leader: see `%s status`", n.Binary.Program)
