@@ -166,8 +166,9 @@ func (d *disaster) recover() {
 	if f == nil {
 		return
 	}
-	if f.Final.Height < d.final {
-		d.problem("I16: the recovery keeps the final blocks up to %d, but block %d was left", f.Final.Height, d.final)
+	// The first member may have the newest final block of another survivor without its signature.
+	if f.Tip.Height < d.final {
+		d.problem("I16: the recovery keeps the blocks up to %d, but block %d was left", f.Tip.Height, d.final)
 	}
 	losers := d.with(returns, cutOff)
 	if len(losers) > 0 {

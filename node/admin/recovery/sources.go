@@ -134,7 +134,8 @@ func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
 				err := im.Read(ctx, bufio.NewReader(s.Archive))
 				if errors.Is(err, archive.ErrGap) {
 					return fmt.Errorf("%w: name an archive with the blocks in between; or else, for an archive with a "+
-						"state, move this directory away, keep it, and run `recover start` with that archive first", err)
+						"state, move this directory away, keep it, and run `recover start` with that archive first",
+						err)
 				}
 				return err
 			}
