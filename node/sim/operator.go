@@ -340,7 +340,7 @@ func (c *cluster) switchSite(f *Fault, m, _ *machine) {
 		d.fates[m] = replaced
 	}
 	d.archives[second[0]] = &export
-	if d.found(second) == nil {
+	if d.formCluster(second) == nil {
 		return
 	}
 	for _, h := range c.histories[:len(c.histories)-1] {

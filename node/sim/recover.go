@@ -162,7 +162,7 @@ func (d *disaster) recover() {
 	}
 	d.separate(members, d.with(cutOff), true)
 	old := d.history
-	f := d.found(members)
+	f := d.formCluster(members)
 	if f == nil {
 		return
 	}

@@ -16,9 +16,9 @@ import (
 
 // This file is the operator who follows node/docs/RECOVERY.md until the new cluster serves clients.
 
-// found forms a cluster of some stopped machines, and returns when it serves clients. The first member may lose its
-// power at any point, or its disk before the others have joined.
-func (d *disaster) found(members []*machine) *recovery.Formation {
+// formCluster forms a cluster of some stopped machines, and returns when it serves clients. The first member may lose
+// its power at any point, or its disk before the others have joined.
+func (d *disaster) formCluster(members []*machine) *recovery.Formation {
 	d.shareValidKey(members)
 	// A stale copy starts no node, and so is of use only where the command runs. A survivor knows the present keys.
 	candidates := slices.Concat(d.with(restored), d.with(survives), members)

@@ -89,12 +89,6 @@ func (s *site) stop() {
 	s.nodes = nil
 }
 
-// stopStarted stops one of the running nodes. They count in the order of their starts.
-func (s *site) stopStarted(i int) {
-	s.nodes[i].wait(s.t)
-	s.nodes = slices.Delete(s.nodes, i, i+1)
-}
-
 func (s *site) status(what string, ok func(api.Status) bool) api.Status {
 	s.t.Helper()
 	return awaitStatus(s.t, at(s.hosts[0]), what, ok)
@@ -357,7 +351,7 @@ func TestRecoverThreeOfFive(t *testing.T) {
 	s.start()
 	until(t, s.on(0, "status"), "5 of 5 voters")
 	s.pay()
-	s.stopStarted(1)
+	s.stopNode(1)
 	s.pay()
 	s.status("node1 has the block", func(st api.Status) bool { return st.Height == 2 })
 	s.stop()
@@ -374,7 +368,7 @@ func TestRecoverThreeOfFive(t *testing.T) {
 		"exit 2")
 	eventually(t, "the other survivor halts", func() bool { return metric(t, at(s.hosts[1]), "baton_standby") == "1" })
 
-	s.stopStarted(0)
+	s.stopNode(0) // node2 was started first this time
 	until(t, s.on(1, "reinit"), "is empty", "exit 0")
 	if old, _ := filepath.Glob(s.file(1, "data.old-*/*")); len(old) == 0 {
 		t.Error("the old data directory is gone")

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
 )
 
-// stopNode stops node i of a site that has started all of its nodes.
+// stopNode stops one of the running nodes. They count from 0, in the order of their starts.
 func (s *site) stopNode(i int) {
 	s.t.Helper()
 	code, log := s.nodes[i].wait(s.t)

@@ -55,7 +55,7 @@ type Agent struct {
 	stored   atomic.Pointer[keyList] // see keys
 	recorded cluster.StoredPeers     // the file in state_dir, which outlasts the loss of the data directory
 	marked   core.HighWaterMark      // the marker at the start; a recovery must exceed its term (R3.5)
-	genesis  block.Hash              // of Start, for a directory without block 0
+	genesis  block.Hash              // set by Start, so that an empty directory can verify a grant
 
 	mu        sync.Mutex
 	state     State

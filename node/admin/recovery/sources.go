@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/settings"
 )
 
-// This file prepares the chain of the first member: it checks the own blocks, and adds those of the sources.
+// This file prepares the chain of the first member: it checks that node's blocks, and adds those of the sources.
 
 // Source is a copy of the chain on the machine of the first member. It has a name and one of the other fields.
 type Source struct {

@@ -83,7 +83,7 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 		return nil, err
 	}
 	others := statusesOf(replies)
-	lists, err := a.cfg.checkMembers(local, others, o)
+	lists, err := a.cfg.oldMembers(local, others, o)
 	if err != nil {
 		return nil, err
 	}
@@ -183,8 +183,9 @@ func formationsOf(nodes []*NodeStatus) (all []*Formation) {
 	return all
 }
 
-// checkMembers returns the result of memberLists. After a restore it returns ErrRefused if a node is not new.
-func (c *Config) checkMembers(local, others []*NodeStatus, o *Options) ([]cluster.StoredPeers, error) {
+// oldMembers returns the lists of the nodes that have to answer, see memberLists. After a restore it returns ErrRefused
+// if a node has been in a cluster before.
+func (c *Config) oldMembers(local, others []*NodeStatus, o *Options) ([]cluster.StoredPeers, error) {
 	if o.Origin == nil {
 		return c.memberLists(local, others), nil
 	}

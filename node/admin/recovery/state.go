@@ -64,7 +64,8 @@ type Formation struct {
 	Nonce block.Hash `json:"nonce"`
 	// Invited are the nodes of the old cluster that may join without `member add`.
 	Invited []Node `json:"invited,omitempty"`
-	// Removed are all other nodes of the old cluster, with their last keys. After `member remove` there is none.
+	// Removed are all other nodes of the old cluster, with their last keys. A node that `member remove` had removed
+	// before has no key.
 	Removed []Node `json:"removed,omitempty"`
 	// Term is above all terms that First and Invited know, and at least the median of their clocks in Unix seconds. So
 	// it is also above the terms that only lost machines knew, and a later recovery has a greater one.

@@ -30,8 +30,10 @@ const maxCallers = 64
 // callers collects the nodes that call. It gives them no status: a node on which Start runs must count as silent, so
 // that two commands at once refuse each other.
 type callers struct {
-	agent      *Agent
-	provenOnly bool // everybody can repeat a grant of the root keys, so the operator can ignore such callers
+	agent *Agent
+	// provenOnly ignores callers that show only a grant of the root keys. The operator needs that against a stranger,
+	// because everybody can repeat a grant.
+	provenOnly bool
 
 	mu    sync.Mutex
 	nodes cluster.StoredPeers // with ids and peer addresses only

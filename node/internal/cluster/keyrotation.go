@@ -123,8 +123,8 @@ func (k *KeyRotation) maintain(ctx context.Context) error {
 		cancel()
 	}
 	if k.AwaitedVoters() > 0 {
-		// This is no problem of the leader. A problem would make it hand over, and each change of the leader puts off
-		// the promotions for which it waits.
+		// The wait must not be reported as an error. An error makes the leader unfit, so it would transfer its
+		// leadership, and each transfer delays the promotion of the missing voters.
 		return nil
 	}
 	if v.Leading && k.cfg.Cluster.Formed() > signers.Newest().Formed {
