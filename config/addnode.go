@@ -2,7 +2,6 @@ package config
 
 import (
 	"cmp"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"net"
@@ -21,6 +20,7 @@ type NewNode struct {
 	ID string
 	// Host is HOST or HOST:PORT, where PORT is the gossip port. Without PORT a node that replaces a peer keeps the
 	// ports of that peer, and any other node gets those of Like's node. Without Host it keeps the peer's host, too.
+	// For a machine behind NAT, "=LOCAL" follows: the address on which the node listens.
 	Host string
 	// Out is the directory to write. It is created if necessary and must be empty.
 	Out string
@@ -51,39 +51,41 @@ type JoinResult struct {
 	// Needs has the files and the passphrase that the config names, and that are not in the new directory. It also
 	// names a config that only its owner may read.
 	Needs []string `json:"needs,omitempty"`
+	// Notes name the settings that the operator has to check before the node starts.
+	Notes []string `json:"notes,omitempty"`
 }
 
-// Join writes the files of nodes that join an existing cluster. Each node gets a copy of Like's config with all new
-// nodes among the peers, a new node key, and copies of genesis and of all shared keys. Encrypted keys stay encrypted.
+// Join writes the files of nodes that join an existing cluster. Each node gets Like's config with all new nodes among
+// the peers, a new node key, and copies of genesis and of all shared keys. Encrypted keys stay encrypted. A new machine
+// does not get the settings that describe Like's machine: data_dir, state_dir, lead and further roles.
 // Join returns an error for a directory that is not empty. After an error it removes what it wrote.
 func (p Program) Join(opts JoinOptions) ([]JoinResult, error) {
 	like, err := p.Load(opts.Like)
 	if err != nil {
 		return nil, err
 	}
-	self, member := like.Self()
-	if !member {
+	if _, member := like.Self(); !member {
 		return nil, errors.New("a replica is no member of the cluster: use the config of a processor")
 	}
 	if opts.Peers != nil {
 		like.Peer.Peers, like.Raftify.PeerList = slices.Clone(opts.Peers), slices.Clone(opts.PeerList)
 	}
 	// All nodes are listed before the first config is written, because each config must have the others.
-	joiners, err := like.listJoiners(opts, self.Addr)
+	machines, err := like.listJoiners(opts)
+	if err != nil {
+		return nil, err
+	}
+	t, err := p.joinTemplate(like, opts)
 	if err != nil {
 		return nil, err
 	}
 	var written []JoinResult
-	for _, j := range joiners {
-		next, err := p.read(opts.Like)
-		if err == nil {
-			err = prepareOut(j.out)
+	for i, n := range opts.Nodes {
+		if err := prepareOut(n.Out); err != nil {
+			return nil, errors.Join(err, RemoveFiles(written))
 		}
-		if err == nil {
-			err = like.writeJoiner(next, &j, opts.ProcessorKey)
-			written = append(written, j.JoinResult)
-		}
-		if err != nil {
+		res, err := t.writeJoiner(n, machines[i])
+		if written = append(written, res); err != nil {
 			return nil, errors.Join(err, RemoveFiles(written))
 		}
 	}
@@ -98,51 +100,44 @@ func RemoveFiles(nodes []JoinResult) (err error) {
 	return err
 }
 
-// joiner is a new node whose files are not written yet.
-type joiner struct {
-	JoinResult
-	key ed25519.PrivateKey
-	out string
-}
-
-// listJoiners gives each new node a key and addresses, and adds it to the peers of c. ownPeerAddr is the peer address
-// of c's node.
-func (c *Config) listJoiners(opts JoinOptions, ownPeerAddr string) ([]joiner, error) {
-	var joiners []joiner
+// listJoiners gives each new node a key and addresses, and adds it to the peers of c.
+func (c *Config) listJoiners(opts JoinOptions) ([]machine, error) {
+	var machines []machine
 	for _, n := range opts.Nodes {
-		host, gossip, peer := n.Host, c.Raftify.Gossip(), ownPeerAddr
+		host, local, err := cutLocal("host", n.Host)
+		if err != nil {
+			return nil, err
+		}
+		gossipPort, peerPort := c.Raftify.BindPort, portOf(c.Peer.Listen)
 		i := slices.IndexFunc(c.Peer.Peers, func(p Peer) bool { return p.ID == n.ID })
 		switch {
-		case slices.ContainsFunc(joiners, func(j joiner) bool { return j.ID == n.ID }):
+		case slices.ContainsFunc(machines, func(m machine) bool { return m.id == n.ID }):
 			return nil, &settings.FieldError{Field: "id", Value: n.ID, Want: "each id once"}
 		case n.ID == c.ID, i >= 0 && !opts.Replace:
 			return nil, &settings.FieldError{Field: "id", Value: n.ID, Want: "an id that no node of the cluster has"}
 		case i >= 0:
-			gossip, peer = c.Raftify.PeerList[i], c.Peer.Peers[i].Addr
-			host = cmp.Or(host, gossip)
+			gossipPort, peerPort = portOf(c.Raftify.PeerList[i]), portOf(c.Peer.Peers[i].Addr)
+			host = cmp.Or(host, c.Raftify.PeerList[i])
 			c.Peer.Peers = slices.Delete(c.Peer.Peers, i, i+1)
 			c.Raftify.PeerList = slices.Delete(c.Raftify.PeerList, i, i+1)
 		}
-		j := joiner{key: NewKey(), out: n.Out}
-		j.JoinResult = JoinResult{Config: filepath.Join(n.Out, "config.json"), ID: n.ID, PublicKey: publicHex(j.key)}
-		var err error
-		if j.Gossip, err = c.freeGossipAddr(host, gossip); err != nil {
+		m := machine{id: n.ID, key: NewKey(), local: local}
+		if m.gossip, err = c.freeGossipAddr(host, gossipPort); err != nil {
 			return nil, err
 		}
-		j.Peer = moveAddr(peer, gossip, j.Gossip)
-		c.Peer.Peers = append(c.Peer.Peers, Peer{ID: j.ID, Addr: j.Peer, PublicKey: j.PublicKey})
-		c.Raftify.PeerList = append(c.Raftify.PeerList, j.Gossip)
-		joiners = append(joiners, j)
+		m.peer = joinAddr(hostOf(m.gossip), peerPort+portOf(m.gossip)-gossipPort)
+		c.Peer.Peers = append(c.Peer.Peers, m.entry())
+		c.Raftify.PeerList = append(c.Raftify.PeerList, m.gossip)
+		machines = append(machines, m)
 	}
-	return joiners, nil
+	return machines, nil
 }
 
-// freeGossipAddr returns the gossip address for a [NewNode.Host], or an error if a peer of c has that address. The
-// default port is that of model.
-func (c *Config) freeGossipAddr(given, model string) (string, error) {
+// freeGossipAddr returns the gossip address for a [NewNode.Host], or an error if a peer of c has that address.
+func (c *Config) freeGossipAddr(given string, defaultPort int) (string, error) {
 	host, port, err := net.SplitHostPort(given)
 	if err != nil {
-		host, port = given, strconv.Itoa(portOf(model))
+		host, port = given, strconv.Itoa(defaultPort)
 	}
 	if err := checkHost("host", host); err != nil {
 		return "", err
@@ -160,99 +155,86 @@ func (c *Config) freeGossipAddr(given, model string) (string, error) {
 	return addr, nil
 }
 
-// moveAddr returns another address of a node whose gossip address changes from one address to another. The port keeps
-// its distance from the gossip port, so that the nodes of one machine do not collide.
-func moveAddr(addr, from, to string) string {
-	host, _, _ := net.SplitHostPort(to)
-	return net.JoinHostPort(host, strconv.Itoa(portOf(addr)+portOf(to)-portOf(from)))
+// joinTemplate returns the template for new members. Its config is the file of like without the environment, which
+// belongs to this machine or to this command. Only the listeners and the files are those with which like's node runs,
+// because a new node must not be more open than that one.
+func (p Program) joinTemplate(like *Config, opts JoinOptions) (*template, error) {
+	c, err := p.read(opts.Like)
+	if err != nil {
+		return nil, err
+	}
+	c.API.Listen = like.API.Listen
+	c.Sync.Listen = like.Sync.Listen
+	c.Raftify.BindAddr = like.Raftify.BindAddr
+	c.Raftify.BindPort = like.Raftify.BindPort
+	c.Raftify.AdvertiseAddr = like.Raftify.AdvertiseAddr
+	for i, f := range like.optionalFiles() {
+		if f.path() != "" {
+			*c.optionalFiles()[i].setting = *f.setting
+		}
+	}
+	n := len(like.Peer.Peers)
+	c.Peer.Peers = like.Peer.Peers
+	c.Raftify.PeerList = like.Raftify.PeerList
+	c.Raftify.MaxNodes = max(like.Raftify.MaxNodes, n)
+	c.Raftify.Expect = min(max(like.Raftify.Expect, n/2+1), n)
+
+	shared := *like
+	shared.API.TLSCert = "" // it has the names of like's machine
+	shared.API.TLSKey = ""
+	t := &template{config: c}
+	if t.files, err = shared.readOptionalFiles(like.readSecret); err != nil {
+		return nil, err
+	}
+	paths := like.Paths()
+	if t.files[genesisName], err = readBounded(paths.Genesis, maxGenesisBytes); err != nil {
+		return nil, err
+	}
+	if t.files[processorKeyFile] = opts.ProcessorKey; opts.ProcessorKey == nil {
+		if t.files[processorKeyFile], err = like.readSecret(paths.ProcessorKey); err != nil {
+			return nil, err
+		}
+	}
+	if path, ok := strings.CutPrefix(like.Raftify.Encrypt, filePrefix); ok {
+		if t.files[gossipKeyFile], err = like.readSecret(like.Resolve(path)); err != nil {
+			return nil, err
+		}
+	}
+	ownKey, err := like.readSecret(paths.NodeKey)
+	if err == nil && Encrypted(ownKey) {
+		t.passphrase, err = like.passphrase()
+	}
+	return t, err
 }
 
-// portOf returns the port of a valid address.
-func portOf(addr string) int {
-	_, text, _ := net.SplitHostPort(addr)
-	port, _ := strconv.Atoi(text)
-	return port
-}
-
-// writeJoiner writes the files of j, and sets j.Needs. next is c without the environment, which belongs to this machine
-// or to this command.
-func (c *Config) writeJoiner(next *Config, j *joiner, processorKey []byte) error {
-	next.ID = j.ID
-	next.Raftify.ID = j.ID
-	next.Raftify.BindAddr, _, _ = net.SplitHostPort(j.Gossip)
-	next.Raftify.BindPort = portOf(j.Gossip)
-	next.Raftify.AdvertiseAddr = ""
-	next.Raftify.PeerList = c.Raftify.PeerList
-	next.Peer.Peers = c.Peer.Peers
-	next.Peer.Advertise = ""
-	next.Peer.Listen = j.Peer
-	next.API.Listen = moveAddr(c.API.Listen, c.Raftify.Gossip(), j.Gossip)
-	if c.Sync.Listen != "" {
-		next.Sync.Listen = moveAddr(c.Sync.Listen, c.Raftify.Gossip(), j.Gossip)
+// writeJoiner writes the files of a new member. The result names its config after an error, too.
+func (t template) writeJoiner(n NewNode, m machine) (JoinResult, error) {
+	res := JoinResult{
+		Config: filepath.Join(n.Out, configName), ID: m.id, PublicKey: publicHex(m.key), Gossip: m.gossip, Peer: m.peer,
 	}
-	n := len(next.Peer.Peers)
-	next.Raftify.MaxNodes, next.Raftify.Expect = max(c.Raftify.MaxNodes, n), min(max(c.Raftify.Expect, n/2+1), n)
-	next.GenesisFile = genesisName
-	next.Keys.Node = "keys/node.json"
-	next.Keys.Processor = "keys/processor.json"
-	keys := filepath.Join(j.out, "keys")
-	if err := os.Mkdir(keys, 0o700); err != nil {
-		return err
+	like := *t.config
+	t.config = &like
+	if n.Host != "" {
+		res.Notes = like.dropMachineSettings()
+	} else {
+		// The member keeps its data directory, and only its own machine knows where that is.
+		res.Notes = []string{fmt.Sprintf("the new config has the settings of %s, with the data_dir %s: if the old "+
+			"config of %s differs, as in data_dir, lead or listeners, set that again before the restart",
+			like.ID, like.DataDir, m.id)}
 	}
-	copies := map[string]string{c.Paths().ProcessorKey: filepath.Join(keys, "processor.json")}
-	if path, ok := strings.CutPrefix(c.Raftify.Encrypt, filePrefix); ok {
-		next.Raftify.Encrypt = filePrefix + "keys/gossip.key"
-		copies[c.Resolve(path)] = filepath.Join(keys, "gossip.key")
+	c, notes, err := t.writeNode(n.Out, m)
+	if err != nil {
+		return res, err
 	}
-	next.Keys.Bridge = c.Keys.Bridge
-	next.Keys.App = c.Keys.App
-	next.Keys.Token = c.Keys.Token
-	for name, path := range map[string]*string{
-		bridgeKeyFile: &next.Keys.Bridge, "keys/app.json": &next.Keys.App, "keys/token": &next.Keys.Token,
-	} {
-		if _, err := os.Stat(c.Resolve(*path)); err == nil && *path != "" {
-			copies[c.Resolve(*path)] = filepath.Join(j.out, name)
-			*path = name
-		}
-	}
-	public := map[string]string{c.Paths().Genesis: genesisName}
-	if c.API.Auth != "" {
-		next.API.Auth = "tokens"
-		public[c.Resolve(c.API.Auth)] = next.API.Auth
-	}
-	text := next.Encode()
-	if _, err := (Program{}).Parse(text, "", nil); err != nil {
-		return err
-	}
-	var errs []error
-	for from, to := range copies {
-		data, err := c.readSecret(from)
-		if from == c.Paths().ProcessorKey && processorKey != nil {
-			data = processorKey
-		}
-		if err == nil {
-			err = writeNew(to, data, 0o600)
-		}
-		errs = append(errs, err)
-	}
-	for from, name := range public {
-		data, err := readBounded(from, maxGenesisBytes)
-		if err == nil {
-			err = writeNew(filepath.Join(j.out, name), data, 0o644)
-		}
-		errs = append(errs, err)
-	}
-	own, err := c.ProtectLike(c.Paths().NodeKey, EncodeKey(j.key))
-	errs = append(errs, err, writeNew(filepath.Join(keys, "node.json"), own, 0o600),
-		writeNew(j.Config, text, next.fileMode()))
-	j.Needs = next.needs()
-	return errors.Join(errs...)
+	res.Notes = append(res.Notes, notes...)
+	res.Needs = c.needs()
+	return res, nil
 }
 
 // needs returns the settings for which a new machine needs more than its directory.
 func (c *Config) needs() (needs []string) {
 	values := c.Values()
-	for _, key := range []string{"keys.passphrase", "api.tls_cert", "api.tls_key", "object_store.secret_key"} {
+	for _, key := range []string{"keys.passphrase", "api.tls_cert", "api.tls_key"} {
 		if values[key] != `""` {
 			needs = append(needs, key+" "+values[key])
 		}

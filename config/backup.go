@@ -6,12 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 
 	"filippo.io/age"
 
@@ -70,53 +66,26 @@ type Bundle struct {
 	Notes []string `json:"notes"`
 }
 
-// bundledFile is a setting that may name a file of a [Bundle].
-type bundledFile struct {
-	setting *string
-	prefix  string // precedes the path in the setting
-	name    string // path in a restored directory
-}
-
-func (c *Config) bundledFiles() []bundledFile {
-	return []bundledFile{
-		{&c.Keys.Bridge, "", bridgeKeyFile},
-		{&c.Keys.App, "", "keys/app.json"},
-		{&c.Keys.Token, "", "keys/token"},
-		{&c.API.Auth, "", "tokens"},
-		{&c.API.TLSCert, "", "tls.crt"},
-		{&c.API.TLSKey, "", "keys/tls.key"},
-		{&c.ObjectStore.CAFile, "", "object-store-ca.crt"},
-		{&c.ObjectStore.SecretKey, filePrefix, "keys/object-store.key"},
-		{&c.Index.Database, filePrefix, "keys/database"},
-	}
-}
-
-func isSecretName(name string) bool { return filepath.Dir(name) == "keys" }
-
 // Bundle reads the files of a processor. key is the processor key that signs from the height from on.
 func (n *Node) Bundle(key ed25519.PrivateKey, from block.Height) (b Bundle, err error) {
-	c, secrets := *n.Config, n.Config.secrets()
+	c := *n.Config
 	// A key file with a first height never begins a chain (PROTOCOL R26).
-	b = Bundle{Processor: EncodeProcessorKey(key, max(from, 1)), Files: map[string][]byte{}}
+	b = Bundle{Processor: EncodeProcessorKey(key, max(from, 1))}
 	if b.Genesis, err = readBounded(c.Paths().Genesis, maxGenesisBytes); err != nil {
 		return b, err
 	}
-	for _, f := range c.bundledFiles() {
-		path, isPath := strings.CutPrefix(*f.setting, f.prefix)
-		if !isPath || path == "" || f.name == bridgeKeyFile && n.BridgeKey == nil {
-			continue
-		}
-		if isSecretName(f.name) {
-			b.Files[f.name], err = secrets.read(c.Resolve(path))
-		} else {
-			b.Files[f.name], err = readBounded(c.Resolve(path), maxTokensBytes)
-		}
-		if err != nil {
-			return b, err
-		}
+	if b.Files, err = c.readOptionalFiles(c.secrets().read); err != nil {
+		return b, err
 	}
-	c.Raftify.Encrypt = filePrefix + "keys/gossip.key"
-	b.Notes = c.restoreNotes(Program{Name: c.program}.StateDir())
+	c.Raftify.Encrypt = filePrefix + gossipKeyFile
+	b.Notes = c.dropMachineSettings()
+	if c.Keys.Passphrase != "" {
+		b.Notes = append(b.Notes, "the keys of "+c.ID+" had a passphrase, and the new key files have none")
+		c.Keys.Passphrase = ""
+	}
+	if c.API.TLSCert != "" {
+		b.Notes = append(b.Notes, "all nodes have the TLS certificate of "+c.ID+": replace it if it lacks their names")
+	}
 	// All users may read a restored config, so it gets no secret that the operator has kept out of the file.
 	defaults := DefaultConfig()
 	for _, v := range (Program{Name: c.program}).Variables(n.Config) {
@@ -125,7 +94,6 @@ func (n *Node) Bundle(key ed25519.PrivateKey, from block.Height) (b Bundle, err 
 			b.Notes = append(b.Notes, c.ID+" had the variable "+v.Name+", which is in no backup")
 		}
 	}
-	c.Roles = []string{RoleProcessor}
 	b.Config = c.Encode()
 	b.Private = c.private
 	return b, nil
@@ -138,99 +106,52 @@ type Restored struct {
 	Notes []string `json:"notes"`
 }
 
-// Restore writes the directories node1, node2 ... into out, one for each host, with new node keys and a new gossip key.
-// The nodes have the ports and the settings of the bundle. They cannot begin a chain.
-func (p Program) Restore(b *Bundle, hosts []string, out string) (*Restored, error) {
+// Template returns the config of a bundle. The caller may change its settings before it passes it to [Program.Restore].
+func (p Program) Template(b *Bundle) (*Config, error) {
 	c, err := p.Parse(b.Config, "", nil)
 	if err != nil {
 		return nil, fmt.Errorf("the config in the backup: %w", err)
 	}
-	res := &Restored{Notes: slices.Clone(b.Notes)}
-	if c.private = b.Private; c.secret() {
+	c.private = b.Private
+	return c, nil
+}
+
+// Restore writes the directories node1, node2 ... into out, one for each host, with new node keys and a new gossip key.
+// A host is HOST, or HOST=LOCAL for a machine behind NAT. The nodes have the files of the bundle, and the ports and the
+// settings of like, which is the result of [Program.Template]. They cannot begin a chain.
+func (p Program) Restore(b *Bundle, like *Config, hosts []string, out string) (*Restored, error) {
+	var machines []machine
+	for i, host := range hosts {
+		m, err := newMachine(nodeName(i), host, like.Raftify.BindPort, portOf(like.Peer.Listen))
+		if err != nil {
+			return nil, err
+		}
+		machines = append(machines, m)
+	}
+	c := *like
+	c.setMembers(machines) // as `init` does; the recovered cluster waits for no further machine
+	t := template{config: &c, files: map[string][]byte{
+		genesisName: b.Genesis, processorKeyFile: b.Processor, gossipKeyFile: []byte(NewGossipKey()),
+	}}
+	for _, f := range c.optionalFiles() { // an archive must not choose other paths
+		if data, has := b.Files[f.name]; has {
+			t.files[f.name] = data
+		}
+	}
+	res := &Restored{Peers: c.Peer.Peers, Notes: append([]string{}, b.Notes...)}
+	if c.secret() {
 		res.Notes = append(res.Notes, "each machine needs "+accessHint(p.Name))
 	}
-	_, peerPort, _ := net.SplitHostPort(c.Peer.Listen) // Parse has checked it
-	var keys []ed25519.PrivateKey
-	c.Raftify.PeerList = nil
-	for i, host := range hosts {
-		if err := checkHost("hosts", host); err != nil {
+	for _, m := range machines {
+		_, notes, err := t.writeNode(filepath.Join(out, m.id), m)
+		if err != nil {
 			return nil, err
 		}
-		keys = append(keys, NewKey())
-		res.Peers = append(res.Peers, Peer{nodeName(i), net.JoinHostPort(host, peerPort), publicHex(keys[i])})
-		c.Raftify.PeerList = append(c.Raftify.PeerList, net.JoinHostPort(host, strconv.Itoa(c.Raftify.BindPort)))
-	}
-	c.Peer = PeerLink{Peers: res.Peers}
-	c.Raftify.ID = ""
-	c.Raftify.AdvertiseAddr = ""
-	c.Raftify.Expect = len(hosts)
-	c.Raftify.MaxNodes = len(hosts) // as `init` does; the recovered cluster waits for no further machine
-	c.Lead = LeadAny
-	c.GenesisFile = genesisName
-	c.Keys = DefaultConfig().Keys
-	files := map[string][]byte{
-		genesisName: b.Genesis, c.Keys.Processor: b.Processor, "keys/gossip.key": []byte(NewGossipKey()),
-	}
-	for _, f := range c.bundledFiles() {
-		if data, ok := b.Files[f.name]; ok {
-			files[f.name] = data
-			*f.setting = f.prefix + f.name
-		}
-	}
-	for i, host := range hosts {
-		next := *c
-		next.ID = res.Peers[i].ID
-		next.Peer.Listen = res.Peers[i].Addr
-		next.Raftify.BindAddr = host
-		next.API.Listen = listenerOn(host, c.API.Listen)
-		next.Sync.Listen = listenerOn(host, c.Sync.Listen)
-		if err := next.Validate(); err != nil {
-			return nil, err
-		}
-		files[c.Keys.Node] = EncodeKey(keys[i])
-		if err := writeNodeDir(filepath.Join(out, next.ID), &next, files); err != nil {
-			return nil, err
+		for _, note := range notes {
+			if !slices.Contains(res.Notes, note) {
+				res.Notes = append(res.Notes, note)
+			}
 		}
 	}
 	return res, nil
-}
-
-// listenerOn moves a listener to a host, unless its address means the same on every machine.
-func listenerOn(host, addr string) string {
-	old, port, _ := net.SplitHostPort(addr) // an empty address stays empty
-	if slices.Contains([]string{"", "0.0.0.0", "::", "localhost", "127.0.0.1", "::1"}, old) {
-		return addr
-	}
-	return net.JoinHostPort(host, port)
-}
-
-// restoreNotes returns the notes for the config of a backup. stateDir is the directory to which the unit may write.
-func (c *Config) restoreNotes(stateDir string) []string {
-	notes := []string{}
-	if filepath.IsAbs(c.DataDir) && !strings.HasPrefix(c.DataDir, stateDir+"/") {
-		notes = append(notes, "data_dir is "+c.DataDir+": mount its disk, and run `config check` before the start")
-	}
-	if c.Keys.Passphrase != "" {
-		notes = append(notes, "the keys of "+c.ID+" had a passphrase, and the new key files have none")
-	}
-	if c.API.TLSCert != "" {
-		notes = append(notes, "all nodes have the TLS certificate of "+c.ID+": replace it if it lacks their names")
-	}
-	for _, r := range c.bridgeRoles() {
-		notes = append(notes, fmt.Sprintf("%s had the role %s, whose key is in no backup", c.ID, r.role))
-	}
-	return notes
-}
-
-// writeNodeDir creates the directory of a processor with its files.
-func writeNodeDir(dir string, c *Config, files map[string][]byte) error {
-	// The service must be able to read the public files, whatever the umask is.
-	err := errors.Join(os.MkdirAll(filepath.Join(dir, "keys"), 0o700), os.Chmod(dir, 0o755))
-	for name, data := range files {
-		path := filepath.Join(dir, name)
-		if err = errors.Join(err, writeNew(path, data, 0o600)); !isSecretName(name) {
-			err = errors.Join(err, os.Chmod(path, 0o644))
-		}
-	}
-	return errors.Join(err, writeNew(filepath.Join(dir, "config.json"), c.Encode(), c.fileMode()))
 }

@@ -24,9 +24,9 @@
 // # Environment
 //
 // The name of the program and the full key in capitals, joined by underscores, override a key: BATON_ID,
-// BATON_API_LISTEN, BATON_RAFTIFY_BIND_PORT. Lists of texts are separated by commas; peer.peers is JSON. Empty and
-// unknown variables are ignored; [Program.Variables] lists them. For a file in /etc/NAME the variables of its systemd
-// unit count, too ([Service]).
+// BATON_API_LISTEN, BATON_RAFTIFY_BIND_PORT. Lists of texts are separated by commas; peer.peers is JSON. A variable
+// that matches no key is an error in the sections api and keys. Other unknown variables and empty ones are ignored;
+// [Program.Variables] lists them. For a file in /etc/NAME the variables of its systemd unit count, too ([Service]).
 //
 // # Paths
 //

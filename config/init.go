@@ -24,8 +24,6 @@ var ErrNotEmpty = errors.New("directory is not empty")
 // portsPerNode is the distance between the ports of two nodes on one address.
 const portsPerNode = 10
 
-const genesisName = "genesis.json"
-
 // InitOptions are the options of [Program.Init].
 type InitOptions struct {
 	// Out is the directory to write. It is created if necessary and must be empty.
@@ -36,7 +34,8 @@ type InitOptions struct {
 	ChainID string
 	// ChainVersion is the code version that executes block 1. The default is the version of the built-in ledger.
 	ChainVersion string
-	// Hosts has one address or host name for each node. By default all nodes are on 127.0.0.1.
+	// Hosts has one address or host name for each node. By default all nodes are on 127.0.0.1. A machine behind NAT
+	// has the form HOST=LOCAL: the other nodes reach HOST, and the node listens on LOCAL.
 	Hosts []string
 	// Systemd writes the directories for the systemd unit of the package. nodeI is the content of [Program.ConfigDir]
 	// on its host. It has its own genesis.json, and all data is under [Program.StateDir]. A machine has one node, so
@@ -133,8 +132,12 @@ func (o *InitOptions) complete(program Program) error {
 			"and add replicas and indexers later, on machines of their own"))
 	}
 	seen := map[string]bool{}
-	for _, host := range o.Hosts {
-		if err := checkHost("hosts", host); err != nil {
+	for _, given := range o.Hosts {
+		host, _, err := cutLocal("hosts", given)
+		if err == nil {
+			err = checkHost("hosts", host)
+		}
+		if err != nil {
 			p = append(p, err)
 		} else if seen[canonicalAddr(net.JoinHostPort(host, "1"))] {
 			p.Add("hosts", host, "each host once")
@@ -193,10 +196,7 @@ func (o *InitOptions) port(i, offset int) int {
 	return o.BasePort + portsPerNode*i + offset
 }
 
-func (o *InitOptions) addr(i, offset int) string {
-	return net.JoinHostPort(o.host(i), strconv.Itoa(o.port(i, offset)))
-}
-
+// host returns the entry of Hosts for node i, or its default.
 func (o *InitOptions) host(i int) string {
 	if len(o.Hosts) > 0 {
 		return o.Hosts[i]

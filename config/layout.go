@@ -24,15 +24,15 @@ type layout struct {
 	program   Program
 	processor ed25519.PrivateKey
 	gossip    string // content of the key file
-	nodes     []ed25519.PrivateKey
-	peers     []Peer
-	peerList  []string
+	machines  []machine
 
 	nodeConfigs []*Config // those written so far
 }
 
 func (l *layout) write() (*InitResult, error) {
-	l.generateKeys()
+	if err := l.generateKeys(); err != nil {
+		return nil, err
+	}
 	genesis, err := l.genesis()
 	if err != nil {
 		return nil, err
@@ -44,16 +44,8 @@ func (l *layout) write() (*InitResult, error) {
 	if len(l.RootKeys) == 0 {
 		res.Roots = filepath.Join(l.Out, "roots")
 	}
-	for i := range l.Nodes {
-		path, err := l.writeNode(i)
-		if err == nil && l.Systemd {
-			err = writeJSON(filepath.Join(l.Out, nodeName(i), genesisName), genesis)
-		}
-		if err != nil {
-			return nil, err
-		}
-		res.Configs = append(res.Configs, path)
-		res.APIURLs = append(res.APIURLs, "http://"+l.addr(i, portAPI))
+	if err := l.writeNodes(res); err != nil {
+		return nil, err
 	}
 	if err := l.permitBootstrap(); err != nil {
 		return nil, err
@@ -159,52 +151,59 @@ func (l *layout) genesis() (*chain.Genesis, error) {
 	return g, l.Check(g)
 }
 
-// generateKeys generates the keys of the processors, and the lists that all configs share.
-func (l *layout) generateKeys() {
+// generateKeys generates the keys of the processors.
+func (l *layout) generateKeys() error {
 	l.processor = NewKey()
 	l.gossip = NewGossipKey()
 	for i := range l.Nodes {
-		key := NewKey()
-		l.nodes = append(l.nodes, key)
-		l.peers = append(l.peers, Peer{ID: nodeName(i), Addr: l.addr(i, portPeer), PublicKey: publicHex(key)})
-		l.peerList = append(l.peerList, l.addr(i, portGossip))
+		m, err := newMachine(nodeName(i), l.host(i), l.port(i, portGossip), l.port(i, portPeer))
+		if err != nil {
+			return err
+		}
+		l.machines = append(l.machines, m)
 	}
+	return nil
 }
 
-func (l *layout) writeNode(i int) (string, error) {
-	dir := filepath.Join(l.Out, nodeName(i))
-	keys := filepath.Join(dir, "keys")
-	if err := errors.Join(os.Mkdir(dir, 0o755), os.Mkdir(keys, 0o700)); err != nil {
-		return "", err
+// writeNodes writes the directories of the processors, and adds them to res.
+func (l *layout) writeNodes(res *InitResult) error {
+	t, err := l.template()
+	if err != nil {
+		return err
 	}
+	for i, m := range l.machines {
+		dir := filepath.Join(l.Out, m.id)
+		cfg, _, err := t.writeNode(dir, m)
+		if err != nil {
+			return err
+		}
+		l.nodeConfigs = append(l.nodeConfigs, cfg)
+		res.Configs = append(res.Configs, filepath.Join(dir, configName))
+		res.APIURLs = append(res.APIURLs, "http://"+joinAddr(hostOf(m.gossip), l.port(i, portAPI)))
+	}
+	return nil
+}
+
+// template returns the template of the processors. The genesis file must be written.
+func (l *layout) template() (_ *template, err error) {
 	cfg := DefaultConfig()
-	cfg.ID = nodeName(i)
-	cfg.Raftify.MaxNodes, cfg.Raftify.Expect = l.Nodes, l.Nodes
-	cfg.Raftify.Encrypt = filePrefix + "keys/gossip.key"
-	cfg.Raftify.BindAddr, cfg.Raftify.BindPort = l.host(i), l.port(i, portGossip)
-	cfg.Raftify.PeerList = l.peerList
-	cfg.Peer.Listen, cfg.Peer.Peers = l.addr(i, portPeer), l.peers
-	cfg.API.Listen = l.addr(i, portAPI)
+	cfg.setMembers(l.machines)
+	// Each node serves its clients on the address that it has for the members. This name stands for that address.
+	const own = "host"
+	cfg.Raftify.BindAddr = own
+	cfg.Raftify.BindPort = l.BasePort
+	cfg.API.Listen = joinAddr(own, l.BasePort+portAPI)
 	cfg.API.Indexers = l.indexers()
 	if l.others() > 0 {
-		cfg.Sync.Listen = l.addr(i, portSync) // the others read blocks there
+		cfg.Sync.Listen = joinAddr(own, l.BasePort+portSync) // the others read blocks there
 	}
+	files := map[string][]byte{processorKeyFile: EncodeKey(l.processor), gossipKeyFile: []byte(l.gossip)}
 	if l.Systemd {
-		cfg.GenesisFile = genesisName
 		cfg.StateDir = l.program.StateDir()
 		cfg.DataDir = filepath.Join(cfg.StateDir, defaultDataDir)
+		files[genesisName], err = os.ReadFile(filepath.Join(l.Out, genesisName))
 	}
-	if err := cfg.Validate(); err != nil {
-		return "", err
-	}
-	path := filepath.Join(dir, "config.json")
-	l.nodeConfigs = append(l.nodeConfigs, &cfg)
-	return path, errors.Join(
-		WriteKey(filepath.Join(keys, "node.json"), l.nodes[i]),
-		WriteKey(filepath.Join(keys, "processor.json"), l.processor),
-		writeNew(filepath.Join(keys, "gossip.key"), []byte(l.gossip), 0o600),
-		writeNew(path, cfg.Encode(), 0o644),
-	)
+	return &template{config: &cfg, files: files}, err
 }
 
 // writeQuorum writes the keys of one quorum to their own directory, such as listeners/listener1.json.

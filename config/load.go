@@ -71,7 +71,7 @@ func (p Program) Load(path string) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := p.complete(cfg, cfg.service.getenv); err != nil {
+	if err := errors.Join(p.complete(cfg, cfg.service.getenv), p.checkVariables(cfg)); err != nil {
 		return nil, fmt.Errorf("config %s: %w", path, err)
 	}
 	return cfg, nil
@@ -174,6 +174,19 @@ func (p Program) override(cfg *Config, getenv func(string) string) error {
 	return errors.Join(problems...)
 }
 
+// checkVariables returns an error for each variable of the sections api and keys that matches no key. A misspelt one
+// could leave the API open. Other variables may belong to other programs, so they only cause a warning.
+func (p Program) checkVariables(c *Config) error {
+	var problems []error
+	for _, v := range p.Variables(c) {
+		guarded := strings.HasPrefix(v.Name, p.EnvName("api.")) || strings.HasPrefix(v.Name, p.EnvName("keys."))
+		if guarded && v.Key == "" {
+			problems = append(problems, fmt.Errorf("%s matches no key: correct its name, or unset it", v.origin()))
+		}
+	}
+	return errors.Join(problems...)
+}
+
 // Variable is an environment variable whose name begins with that of the program.
 type Variable struct {
 	Name string `json:"name"`
@@ -185,14 +198,18 @@ type Variable struct {
 
 // String describes the effect of the variable, without its value.
 func (v Variable) String() string {
-	name := "the environment variable " + v.Name
-	if v.Unit != "" {
-		name += " of " + v.Unit
-	}
 	if v.Key == "" {
-		return name + " matches no key, and is ignored"
+		return v.origin() + " matches no key, and is ignored"
 	}
-	return name + " overrides " + v.Key
+	return v.origin() + " overrides " + v.Key
+}
+
+// origin returns the name of the variable, and that of the unit that sets it.
+func (v Variable) origin() string {
+	if v.Unit != "" {
+		return "the environment variable " + v.Name + " of " + v.Unit
+	}
+	return "the environment variable " + v.Name
 }
 
 // Variables returns the variables that [Program.Load] has applied to c or has ignored, sorted by name.

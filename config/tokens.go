@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"os"
 	"strings"
 
@@ -69,7 +68,7 @@ func (n *Node) AccessWarnings() (warnings []string) {
 		{"sync.listen", c.Sync.Listen, "reads all accounts"},
 	} {
 		host, _, err := net.SplitHostPort(l.addr)
-		if ip, _ := netip.ParseAddr(host); err != nil || host == "localhost" || ip.Unmap().IsLoopback() {
+		if err != nil || isLoopback(host) {
 			continue
 		}
 		if c.API.Auth == "" {

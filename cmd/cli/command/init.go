@@ -14,6 +14,9 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
+// natHelp ends the help of each flag that names the host of a new node.
+const natHelp = ";\nbehind NAT, HOST=LOCAL: the others reach HOST, and the node listens on LOCAL"
+
 func newInitCmd(p *Program) *cobra.Command {
 	var (
 		opts                 config.InitOptions
@@ -87,7 +90,7 @@ func newInitCmd(p *Program) *cobra.Command {
 	f.IntVar(&opts.Nodes, "nodes", 3, "number of nodes")
 	flagset.RequireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
 	f.StringVar(&opts.ChainID, "chain-id", "", "id of the chain (default: baton- and 8 random digits)")
-	f.StringSliceVar(&opts.Hosts, "hosts", nil, "one address or host name for each node: a,b,c")
+	f.StringSliceVar(&opts.Hosts, "hosts", nil, "one address or host name for each node: a,b,c"+natHelp)
 	f.IntVar(&opts.BasePort, "base-port", 7000, "first port")
 	f.StringArrayVar(&fund, "fund", nil,
 		"PUBKEYHEX=AMOUNT[:ASSET]: initial balance of an account, by default of the asset native; may be repeated")
@@ -164,6 +167,7 @@ func startCommand(program config.Program, opts config.InitOptions, i int, path s
 	if !opts.Systemd {
 		return fmt.Sprintf("%s run --config %s", program, path)
 	}
+	host, _, _ := strings.Cut(opts.Hosts[i], "=")
 	return fmt.Sprintf("scp -pr %s/. root@%s:%s/ && ssh root@%[2]s systemctl enable --now %[4]s", filepath.Dir(path),
-		opts.Hosts[i], program.ConfigDir(), program)
+		host, program.ConfigDir(), program)
 }

@@ -39,7 +39,7 @@ func newMemberAddCmd(p *Program) *cobra.Command {
 	flagset.RequireString(cmd, &c.req.ID, "id", "id of the node")
 	flags := cmd.Flags()
 	flags.StringSliceVar(&c.hosts, "host", nil,
-		"address or name of the new machine; HOST:PORT also sets the first of its ports")
+		"address or name of the new machine; HOST:PORT also sets the first of its ports"+natHelp)
 	flags.StringSliceVar(&c.outs, "out", nil, "directory to write, which must be empty or new")
 	flags.BoolVar(&c.filesOnly, "files-only", false, "write the files, but admit no node: for a second site")
 	flags.StringVar(&c.req.Key, "key", "", "public key of a node that has its files, 64 hex digits (baton key show)")
@@ -111,7 +111,8 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) (err error) {
 			fmt.Fprintf(&text, "%s may join. %s, and start the node there\n", x.ID, copyText(c.admin.program, &x))
 		}
 	}
-	return output.Result(cmd, c.admin.asJSON, written, "%s%s", text.String(), needsText(&written[0]))
+	return output.Result(cmd, c.admin.asJSON, written, "%s%s%s", text.String(), needsText(&written[0]),
+		output.Lines("Note: ", written[0].Notes))
 }
 
 // copyText tells the operator where the files of a node belong.
@@ -157,13 +158,13 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 					"needs it for this change, too.\nStop that node now. %s, and start it with its old data "+
 					"directory.\nThe chain stalls until then\n", res.ID, copyText(p, &res.JoinResult))
 			}
-			return output.Result(cmd, admin.asJSON, res, "%s", text)
+			return output.Result(cmd, admin.asJSON, res, "%s%s", text, output.Lines("Note: ", res.Notes))
 		},
 	}
 	admin.add(cmd, p)
 	flagset.RequireString(cmd, &next.ID, "id", "id of the member (required)")
 	cmd.Flags().StringVar(&next.Host, "host", "",
-		"address or name of the new machine; HOST:PORT also sets the first of its ports")
+		"address or name of the new machine; HOST:PORT also sets the first of its ports"+natHelp)
 	flagset.RequireString(cmd, &next.Out, "out", "directory to write, which must be empty or new (required)")
 	cmd.Flags().BoolVar(&force, "force", false,
 		"also if the member is healthy, during a pause, or if old blocks may be lost;\n"+

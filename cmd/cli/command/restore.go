@@ -273,7 +273,8 @@ func newRestoreCmd(p *Program) *cobra.Command {
 		},
 	}
 	f.add(cmd, p)
-	cmd.Flags().StringSliceVar(&f.hosts, "hosts", nil, "addresses of the new machines, for node1, node2 ... (required)")
+	cmd.Flags().StringSliceVar(&f.hosts, "hosts", nil,
+		"addresses of the new machines, for node1, node2 ... (required)"+natHelp)
 	flagset.RequireString(cmd, &f.out, "out", "directory to create (required)")
 	cmd.Flags().BoolVar(&f.force, "force", false, "ignore old addresses at which another program listens")
 	return cmd
@@ -303,7 +304,11 @@ type restoreResult struct {
 
 // write fills the directory out. The origin comes last, so an interrupted run leaves nothing to recover from.
 func (f *restoreFlags) write(ctx context.Context, a *openedArchive) (res restoreResult, err error) {
-	if res.Restored, err = f.program.Restore(&a.Bundle, f.hosts, f.out); err != nil {
+	template, err := f.program.Template(&a.Bundle)
+	if err != nil {
+		return res, err
+	}
+	if res.Restored, err = f.program.Restore(&a.Bundle, template, f.hosts, f.out); err != nil {
 		return res, err
 	}
 	dir := filepath.Join(f.out, restoredDir)
@@ -334,16 +339,19 @@ func (f *restoreFlags) text(res restoreResult) string {
 		"cluster\nuntil the root key has replaced its processor key (KEYS.md).\n%s\n"+
 		"Install the package on the new machines, and copy their files. On an old machine, first move its\n"+
 		"config, data_dir and state_dir away: the copy would destroy its keys.\n", output.Lines("Note: ", res.Notes))
-	for i, host := range f.hosts {
+	var hosts []string
+	for i, peer := range res.Peers {
+		host, _, _ := net.SplitHostPort(peer.Addr)
+		hosts = append(hosts, host)
 		fmt.Fprintf(&b, "  ssh root@%s test ! -e %s/config.json && scp -pr %s/. root@%[1]s:%[2]s/\n", host,
 			p.ConfigDir(), filepath.Join(f.out, res.Peers[i].ID))
 	}
 	start := fmt.Sprintf("systemctl enable --now %s %[1]s-backup.timer", p.Name)
-	fmt.Fprintf(&b, "  scp -pr %s root@%s:\n", filepath.Join(f.out, restoredDir), f.hosts[0])
-	if len(f.hosts) > 1 {
-		fmt.Fprintf(&b, "Start the nodes on %s:\n  %s\n", strings.Join(f.hosts[1:], ", "), start)
+	fmt.Fprintf(&b, "  scp -pr %s root@%s:\n", filepath.Join(f.out, restoredDir), hosts[0])
+	if len(hosts) > 1 {
+		fmt.Fprintf(&b, "Start the nodes on %s:\n  %s\n", strings.Join(hosts[1:], ", "), start)
 	}
 	fmt.Fprintf(&b, "Then run on %s:\n  %s recover start --chain-id %s --restored %s &&\n    %s && rm -r %[4]s\n",
-		f.hosts[0], p.Name, v.ChainID, restoredDir, start)
+		hosts[0], p.Name, v.ChainID, restoredDir, start)
 	return b.String()
 }

@@ -1,0 +1,181 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// firstNode writes a cluster for systemd, changes settings of its first node, and returns that node's config file.
+func firstNode(t *testing.T, host string, settings ...string) string {
+	t.Helper()
+	res, err := baton.Init(InitOptions{Out: t.TempDir(), Hosts: []string{host, "10.0.0.2"}, Systemd: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = baton.Edit(res.Configs[0], func(c *Config) (err error) {
+		for i := 0; i < len(settings) && err == nil; i += 2 {
+			err = c.Set(settings[i], settings[i+1])
+		}
+		return err
+	}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return res.Configs[0]
+}
+
+// writers has the two ways to derive a new machine from a node. Both return the new config file and the notes.
+var writers = map[string]func(t *testing.T, like, host string) (string, []string){
+	"member": func(t *testing.T, like, host string) (string, []string) {
+		t.Helper()
+		res, err := joinOne(like, NewNode{ID: "node2", Host: host, Out: t.TempDir()}, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return res.Config, res.Notes
+	},
+	"restore": restoreOne,
+}
+
+func restoreOne(t *testing.T, like, host string) (string, []string) {
+	t.Helper()
+	c, err := baton.Load(like)
+	if err != nil {
+		t.Fatal(err)
+	}
+	bundle, err := (&Node{Config: c}).Bundle(NewKey(), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	template, err := baton.Template(&bundle)
+	if err != nil {
+		t.Fatal(err)
+	}
+	out := t.TempDir()
+	res, err := baton.Restore(&bundle, template, []string{host}, out)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return filepath.Join(out, "node1", configName), res.Notes
+}
+
+// checkValues compares the settings in a config file with want, which has keys and values in turn.
+func checkValues(t *testing.T, path string, want ...string) {
+	t.Helper()
+	c, err := baton.Load(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := 0; i < len(want); i += 2 {
+		if got := strings.Trim(c.Values()[want[i]], `"`); got != want[i+1] {
+			t.Errorf("%s is %q, want %q", want[i], got, want[i+1])
+		}
+	}
+}
+
+// The listeners of a new machine are open to no more clients than those of the node that it is derived from.
+func TestNewMachinesOpenNothing(t *testing.T) {
+	for name, tt := range map[string]struct {
+		like, listen, host, want string
+		noted                    bool
+	}{
+		"own address":       {"10.0.0.1", "10.0.0.1", "10.0.0.6", "10.0.0.6", false},
+		"behind a proxy":    {"10.0.0.1", "127.0.0.1", "10.0.0.6", "127.0.0.1", false},
+		"all addresses":     {"10.0.0.1", "0.0.0.0", "10.0.0.6", "0.0.0.0", false},
+		"another network":   {"10.0.0.1", "192.168.0.1", "10.0.0.6", "127.0.0.1", true},
+		"leaving loopback":  {"127.0.0.2", "127.0.0.2", "10.0.0.6", "127.0.0.2", false},
+		"on one machine":    {"127.0.0.1", "127.0.0.1", "127.0.0.6", "127.0.0.6", false},
+		"behind NAT":        {"10.0.0.1", "10.0.0.1", "203.0.113.6=10.1.0.6", "10.1.0.6", false},
+		"like one with NAT": {"203.0.113.1=10.1.0.1", "10.1.0.1", "10.0.0.6", "10.0.0.6", false},
+	} {
+		for writer, write := range writers {
+			t.Run(name+"/"+writer, func(t *testing.T) {
+				like := firstNode(t, tt.like, "api.listen", tt.listen+":7002", "sync.listen", tt.listen+":7003")
+				path, notes := write(t, like, tt.host)
+				checkValues(t, path, "api.listen", tt.want+":7002", "sync.listen", tt.want+":7003")
+				if noted := strings.Contains(strings.Join(notes, ""), "api.listen"); noted != tt.noted {
+					t.Errorf("notes %q", notes)
+				}
+			})
+		}
+	}
+}
+
+func TestNewMachinesInheritNothingOfAnotherMachine(t *testing.T) {
+	like := firstNode(t, "10.0.0.1", "lead", LeadLast, "data_dir", "/srv/baton/data", "log.level", "warn")
+	for writer, write := range writers {
+		t.Run(writer, func(t *testing.T) {
+			path, notes := write(t, like, "10.0.0.6")
+			checkValues(t, path, "lead", LeadAny, "data_dir", "/var/lib/baton/data", "log.level", "warn")
+			if !strings.Contains(strings.Join(notes, ""), "/srv/baton/data") {
+				t.Errorf("no note names the old data_dir: %q", notes)
+			}
+		})
+	}
+	// A member that only gets a new key must find its data again, and machines are usually alike.
+	path, _ := writers["member"](t, like, "")
+	checkValues(t, path, "lead", LeadAny, "data_dir", "/srv/baton/data")
+}
+
+func TestMachineBehindNAT(t *testing.T) {
+	const host = "203.0.113.6=10.1.0.6"
+	paths := []string{firstNode(t, host)}
+	for _, write := range writers {
+		path, _ := write(t, firstNode(t, "10.0.0.1"), host)
+		paths = append(paths, path)
+	}
+	for _, path := range paths {
+		checkValues(t, path, "raftify.bind_addr", "10.1.0.6", "raftify.advertise_addr", "203.0.113.6",
+			"peer.listen", "10.1.0.6:7001", "api.listen", "10.1.0.6:7002")
+		n, err := baton.Open(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if self, _ := n.Config.Self(); self.Addr != "203.0.113.6:7001" {
+			t.Errorf("%s: the peers reach it at %s", path, self.Addr)
+		}
+	}
+	for _, bad := range []string{"a=", "=b", "a=b:7000", "0.0.0.0=b"} {
+		if _, err := baton.Init(InitOptions{Out: t.TempDir(), Hosts: []string{bad}}); err == nil {
+			t.Errorf("the host %q is accepted", bad)
+		}
+	}
+}
+
+// The job that renews a certificate writes to the paths of the guide, so a restored node must read those.
+func TestRestoredCertificateHasTheNamesOfTheGuide(t *testing.T) {
+	for cert, renamed := range map[string]bool{"cert.pem": false, "fullchain.pem": true} {
+		like := firstNode(t, "10.0.0.1", "api.tls_cert", cert, "api.tls_key", "keys/key.pem")
+		for _, name := range []string{cert, "keys/key.pem"} {
+			if err := os.WriteFile(filepath.Join(filepath.Dir(like), name), []byte(name), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		path, notes := restoreOne(t, like, "10.0.0.6")
+		checkValues(t, path, "api.tls_cert", "cert.pem", "api.tls_key", "keys/key.pem")
+		if data, err := os.ReadFile(filepath.Join(filepath.Dir(path), "cert.pem")); string(data) != cert {
+			t.Errorf("cert.pem has %q: %v", data, err)
+		}
+		if noted := strings.Contains(strings.Join(notes, ""), "cert.pem now"); noted != renamed {
+			t.Errorf("%s: notes %q", cert, notes)
+		}
+	}
+}
+
+func TestMisspeltVariables(t *testing.T) {
+	path := firstNode(t, "10.0.0.1")
+	for name, refused := range map[string]bool{
+		"BATON_API_AUHT": true, "BATON_KEYS_PASPHRASE": true,
+		"BATON_API_AUTH": false, "BATON_API": false, "BATON_LOG_LEVLE": false,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv(name, "tokens")
+			_, err := baton.Load(path)
+			if refused != (err != nil) || refused && !strings.Contains(err.Error(), name) {
+				t.Errorf("error %v", err)
+			}
+		})
+	}
+}
