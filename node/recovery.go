@@ -31,6 +31,9 @@ func (c *Config) recovery(ex *chain.Executor, keys *keyring.Ring) recovery.Confi
 		Executor: ex, Keys: keys, Signers: c.Genesis.Signers(), Sections: c.Sections, Peer: c.Peer,
 		MinElection: c.Raftify.Timings().MinElection, Logger: c.Logger,
 	}
+	if c.Machine.Net == nil {
+		r.SocketDir = c.DataDir
+	}
 	if r.Peer.Net == nil {
 		r.Peer.Net = driver.SystemNetwork()
 	}

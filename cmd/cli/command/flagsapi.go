@@ -1,17 +1,10 @@
 package command
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
-	"encoding/pem"
 	"fmt"
-	"net"
-	"net/http"
-	"net/netip"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -53,24 +46,16 @@ func (f *APIFlags) Open(parent context.Context) (ctx context.Context, c *client.
 		return nil, nil, nil, fmt.Errorf("--timeout is %v: want more than 0s", f.timeout)
 	}
 	urls, opts := f.urls, client.Options{Chain: f.chain, Signers: f.signers}
-	if opts.Token, err = f.token.Secret(); err != nil {
-		return nil, nil, nil, err
-	}
 	if f.config != "" {
+		// The admin socket needs no token, no certificate and no route through the network.
 		cfg, err := f.program.Load(f.config)
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		urls = []string{localURL(cfg.API.Listen)}
-		if cfg.API.Auth != "" && opts.Token == "" { // the operator needs no token at the admin socket
-			urls[0] = "http://admin"
-			opts.HTTP = admin.Client(cfg.Paths().DataDir)
-		} else if path := cfg.Paths().TLSCert; path != "" {
-			if opts.HTTP, err = nodeHTTPClient(path); err != nil {
-				return nil, nil, nil, err
-			}
-			urls[0] = "https" + strings.TrimPrefix(urls[0], "http")
-		}
+		urls = []string{"http://admin"}
+		opts.HTTP = admin.Client(cfg.Paths().DataDir)
+	} else if opts.Token, err = f.token.Secret(); err != nil {
+		return nil, nil, nil, err
 	}
 	c, err = client.New(urls, opts)
 	if err != nil {
@@ -78,47 +63,6 @@ func (f *APIFlags) Open(parent context.Context) (ctx context.Context, c *client.
 	}
 	ctx, cancel := context.WithTimeout(parent, f.timeout)
 	return ctx, c, func() { cancel(); c.Close() }, nil
-}
-
-// nodeHTTPClient returns a client for the node on this host. It accepts exactly the certificate in the node's config,
-// whose names need not include the local address.
-func nodeHTTPClient(path string) (*http.Client, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("api.tls_cert: %w", err)
-	}
-	first, _ := pem.Decode(text)
-	if first == nil {
-		return nil, fmt.Errorf("api.tls_cert: %s has no certificate", path)
-	}
-	t := http.DefaultTransport.(*http.Transport).Clone()
-	t.Proxy = nil
-	t.TLSClientConfig = &tls.Config{
-		MinVersion:         tls.VersionTLS12,
-		InsecureSkipVerify: true,
-		VerifyConnection: func(s tls.ConnectionState) error {
-			if !bytes.Equal(s.PeerCertificates[0].Raw, first.Bytes) {
-				return fmt.Errorf("the node does not use the certificate in %s: reload the node", path)
-			}
-			return nil
-		},
-	}
-	return &http.Client{Transport: t}, nil
-}
-
-// localURL returns the URL of a listener on this host.
-func localURL(listen string) string {
-	host, port, err := net.SplitHostPort(listen)
-	if err != nil {
-		return "http://" + listen
-	}
-	if ip, err := netip.ParseAddr(host); host == "" || (err == nil && ip.IsUnspecified()) {
-		host = "127.0.0.1"
-		if err == nil && ip.Is6() {
-			host = "::1"
-		}
-	}
-	return "http://" + net.JoinHostPort(host, port)
 }
 
 // Bridges returns the bridges of the chain.

@@ -69,12 +69,8 @@ Next: Start the silent node, or fix the network. If its machine is lost: ` + "`b
 * node2  10.0.0.2:7000  leader    10      0    4     disk_low  40 ms ago  0.3 ms  1.0      2027-01-15 07:58:59 UTC
   node3  10.0.0.3:7000  voter     4       5    4     silent    13 s ago   -       1.0      -
 `
-	_, conf := cluster(t)
-	t.Setenv("BATON_API_LISTEN", strings.TrimPrefix(url, "http://"))
-	for _, args := range [][]string{{"--api", closedURL() + "," + url}, {"--config", conf}} {
-		if code, got, _ := baton(t, append([]string{"status"}, args...)...); got != want || code != 1 {
-			t.Errorf("status %v ends with %d, and prints\n%s", args, code, got)
-		}
+	if code, got, _ := baton(t, "status", "--api", closedURL()+","+url); got != want || code != 1 {
+		t.Errorf("status ends with %d, and prints\n%s", code, got)
 	}
 	var got operator.Report
 	_, text, _ := baton(t, "status", "--json", "--api", url)
@@ -173,17 +169,6 @@ func TestStatusWatchOutlivesItsNode(t *testing.T) {
 	code := batonProgram().Execute(ctx, []string{"status", "--watch", "--api", closedURL()}, out, io.Discard)
 	if code != 0 || ctx.Err() == nil {
 		t.Errorf("status %d after %q", code, out.String())
-	}
-}
-
-func TestLocalURL(t *testing.T) {
-	for listen, want := range map[string]string{
-		"10.0.0.1:7002": "http://10.0.0.1:7002", ":7002": "http://127.0.0.1:7002", "0.0.0.0:1": "http://127.0.0.1:1",
-		"[::]:7002": "http://[::1]:7002", "[fd00::1]:7": "http://[fd00::1]:7", "name:80": "http://name:80",
-	} {
-		if got := localURL(listen); got != want {
-			t.Errorf("localURL(%s) = %s, want %s", listen, got, want)
-		}
 	}
 }
 
@@ -327,7 +312,7 @@ func signedChain(t *testing.T, dir string) (genesis *block.Block, first block.Fi
 }
 
 func TestBlockShow(t *testing.T) {
-	dir, conf := cluster(t)
+	dir, _ := cluster(t)
 	zero, first, pub := signedChain(t, dir)
 	signers := block.Signers{First: block.Key(pub)}
 	shown := api.NewBlock(first, signers)
@@ -362,8 +347,6 @@ func TestBlockShow(t *testing.T) {
 		"signature")
 	clitest.MustHave(t, refused(t, "block", "show", "1", "--api", url, "--genesis-hash", block.Hash{1}.String()),
 		"another chain")
-	t.Setenv("BATON_API_LISTEN", strings.TrimPrefix(url, "http://"))
-	clitest.MustHave(t, good(t, "block", "show", "1", "--config", conf), "(verified)")
 	shown.Proposer = "node2"
 	clitest.MustHave(t, refused(t, "block", "show", "1", "--api", url), "hash")
 }

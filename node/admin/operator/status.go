@@ -134,6 +134,9 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Re
 		case client.RefusesToken(err):
 			refusing = append(refusing, criticalStatus("REFUSED: "+admin.OneLine(err),
 				"Give a token with the scope monitor in --token, or use --config on the node's machine."))
+		case errors.Is(err, os.ErrPermission):
+			refusing = append(refusing, criticalStatus("REFUSED: "+admin.OneLine(err),
+				"Run the command as root or as the user of the node, or use --api."))
 		default:
 			errs = append(errs, err)
 		}

@@ -22,6 +22,7 @@ type Config struct {
 	ChainID     string
 	DataDir     string
 	StateDir    string // directory of the marker and the report; "" keeps neither
+	SocketDir   string // directory of the admin socket; "" serves none
 	Disk        blockstore.FS
 	Executor    *chain.Executor
 	Signers     block.Signers // of the genesis file

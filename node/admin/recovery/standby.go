@@ -23,7 +23,7 @@ type Standby struct {
 	api   *server.Placeholder
 }
 
-// NewStandby opens the data directory and listens on the ports of peers and API.
+// NewStandby opens the data directory and listens on the ports of peers and API, and on the admin socket.
 func NewStandby(ctx context.Context, cfg Config) (_ *Standby, err error) {
 	store, err := cfg.openStore()
 	if err != nil {
@@ -45,7 +45,7 @@ func NewStandby(ctx context.Context, cfg Config) (_ *Standby, err error) {
 		return nil, fmt.Errorf("peer link: %w", err)
 	}
 	listener := server.Config{API: cfg.API, Limits: cfg.Limits, Net: cfg.Peer.Net, Machines: cfg.Peer.Hosts()}
-	if s.api, err = server.StartPlaceholder(ctx, listener, s, cfg.Logger); err != nil {
+	if s.api, err = server.StartPlaceholder(ctx, listener, cfg.SocketDir, s, cfg.Logger); err != nil {
 		return nil, errors.Join(err, s.link.Close())
 	}
 	return s, nil

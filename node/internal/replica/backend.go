@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -69,6 +70,27 @@ func (r *Replica) stuck(now time.Time) bool {
 	return next > 0 && now.Sub(r.awaitedSince) > stuckAfter
 }
 
+// describeRoute returns the URLs for a message, with the proxy through which this replica sends its requests to them.
+// A machine often has a proxy in its environment that was never meant for the cluster.
+func (r *Replica) describeRoute(urls []string) string {
+	text := strings.Join(urls, ", ")
+	if r.cfg.Machine.Net != nil { // only the real network has proxies
+		return text
+	}
+	for _, raw := range urls {
+		target, err := url.Parse(raw)
+		if err != nil {
+			continue
+		}
+		if proxy, _ := http.ProxyFromEnvironment(&http.Request{URL: target}); proxy != nil {
+			// The whole URL of the proxy may have a password.
+			return fmt.Sprintf("%s through the proxy %s of %s_proxy (list the processors in no_proxy to bypass it)",
+				text, proxy.Host, target.Scheme)
+		}
+	}
+	return text
+}
+
 // Examine implements health.Source.
 func (x *examination) Examine(now time.Time) []api.Problem {
 	r := (*Replica)(x)
@@ -81,7 +103,7 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 		return append(problems, otherHistory(err))
 	case r.stuck(now) && time.Since(v.at) <= readyAge && !r.contradicted():
 		p := health.NewProblem(api.ReasonStuck, "block %d does not arrive from %s", r.awaited,
-			strings.Join(r.cfg.Sync.Sources, ", "))
+			r.describeRoute(r.cfg.Sync.Sources))
 		p.Next = "Read the log of that node, and check sync.sources."
 		return append(problems, p)
 	// The processors report that they have no leader, and the base that the code is missing.
@@ -96,7 +118,7 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 		return append(problems, p)
 	case time.Since(v.at) > readyAge:
 		return append(problems, health.NewProblem(api.ReasonCutOff, "no processor answers at %s",
-			strings.Join(r.cfg.Upstream, ", ")))
+			r.describeRoute(r.cfg.Upstream)))
 	case r.contradicted():
 		return append(problems, otherHistory(err))
 	default:

@@ -64,13 +64,18 @@ func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 			params: []param{{name: "from"}, {name: "to"}, {name: "state"}},
 		},
 	})
-	a.http = httpserver.New(a.router, httpserver.Timeouts{
-		Header: adminTimeout, Read: adminTimeout, Write: adminTimeout, Idle: adminTimeout,
-	}, 16<<10, log)
+	a.http = newSocketServer(a.router, log)
 	return a
 }
 
-// ServeAPI also serves the routes /v1/ of the API on the socket, without tokens. Call it before Start.
+func newSocketServer(h http.Handler, log zerolog.Logger) *httpserver.Server {
+	return httpserver.New(h, httpserver.Timeouts{
+		Header: adminTimeout, Read: adminTimeout, Write: adminTimeout, Idle: adminTimeout,
+	}, 16<<10, log)
+}
+
+// ServeAPI also serves the routes /v1/ of the API on the socket, without tokens and rate limit. Call it before
+// Start.
 func (a *Admin) ServeAPI(s *Server) {
 	a.router.mux.HandleFunc("/v1/", func(w http.ResponseWriter, r *http.Request) {
 		s.router.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), operatorKey{}, true)))

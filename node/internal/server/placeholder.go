@@ -2,11 +2,13 @@ package server
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/httpserver"
@@ -20,9 +22,10 @@ type Waiter interface {
 }
 
 // Placeholder listens on the address of the API while no node runs. It serves /healthz and the metric baton_standby,
-// and answers all other requests with 503 and the reason.
+// and answers all other requests with 503 and the reason. So it does on the admin socket, where it needs no token.
 type Placeholder struct {
-	http *httpserver.Server
+	http  *httpserver.Server
+	admin *httpserver.Server
 }
 
 // placeholderConns bounds the connections. The answers take no time.
@@ -31,11 +34,19 @@ const placeholderConns = 256
 const standbyMetric = "# HELP baton_standby 1 while a recovery or a second history keeps the node from running.\n" +
 	"# TYPE baton_standby gauge\nbaton_standby 1\n"
 
-// StartPlaceholder listens and serves in the background. ctx bounds only the call itself.
-func StartPlaceholder(ctx context.Context, cfg Config, waiter Waiter, log zerolog.Logger) (*Placeholder, error) {
+// StartPlaceholder listens and serves in the background. ctx bounds only the call itself. socketDir is the directory of
+// the admin socket, or "" for none.
+func StartPlaceholder(ctx context.Context, cfg Config, socketDir string, waiter Waiter, log zerolog.Logger,
+) (*Placeholder, error) {
 	l, err := cfg.listen(ctx)
 	if err != nil {
 		return nil, err
+	}
+	p := &Placeholder{}
+	if socketDir != "" {
+		if p.admin, err = startStandbySocket(ctx, socketDir, waiter, log); err != nil {
+			return nil, errors.Join(err, l.Close())
+		}
 	}
 	codes := map[string]api.Code{
 		pathTransactions: api.CodeNoLeader, pathReady: api.CodeNotReady, pathLeader: api.CodeNotLeader,
@@ -71,16 +82,38 @@ func StartPlaceholder(ctx context.Context, cfg Config, waiter Waiter, log zerolo
 		}
 		rt.serve(w, r, "other", n, answer)
 	})
-	p := &Placeholder{httpserver.New(handler, cfg.timeouts(), cfg.HeaderBytes, log)}
+	p.http = httpserver.New(handler, cfg.timeouts(), cfg.HeaderBytes, log)
 	var cert certificate
 	cert.p.Store(cfg.Certificate)
 	p.http.Start(&fairshare.Listener{Listener: l, Pool: fairshare.NewPool(placeholderConns)}, cert.config())
 	return p, nil
 }
 
-// Close closes the listener and all connections at once.
+// startStandbySocket answers all requests on the admin socket in dir with [admin.CodeStandby] and the reason.
+func startStandbySocket(ctx context.Context, dir string, waiter Waiter, log zerolog.Logger,
+) (*httpserver.Server, error) {
+	l, err := admin.Listen(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	rt := newRouter(log, nil, adminTimeout, nil)
+	s := newSocketServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		rt.serve(w, r, "other", nil, func(http.ResponseWriter, *http.Request) error {
+			e := api.Unavailable(waiter.Waiting())
+			e.Code = admin.CodeStandby
+			return e
+		})
+	}), log)
+	s.Start(&fairshare.Listener{Listener: l, Pool: fairshare.NewPool(adminConns)}, nil)
+	return s, nil
+}
+
+// Close closes the listeners and all connections at once.
 func (p *Placeholder) Close(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	cancel()
 	_ = p.http.Shutdown(ctx) // reports only that ctx has ended
+	if p.admin != nil {
+		_ = p.admin.Shutdown(ctx)
+	}
 }

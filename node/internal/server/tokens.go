@@ -65,13 +65,15 @@ func (s *Server) Tokens() settings.Tokens { return *s.router.guard.tokens.Load()
 // operatorKey marks the context of a request that came through the admin socket. The file system has admitted it.
 type operatorKey struct{}
 
+func fromOperator(r *http.Request) bool { return r.Context().Value(operatorKey{}) != nil }
+
 // check returns the name of a request's token, "" if it needs none. A refusal is 401 or 403.
 func (g *guard) check(r *http.Request, n need) (name string, refusal *api.Error) {
 	if g == nil || len(n) == 0 {
 		return "", nil
 	}
 	tokens := *g.tokens.Load()
-	if tokens == nil || r.Context().Value(operatorKey{}) != nil {
+	if tokens == nil || fromOperator(r) {
 		return "", nil
 	}
 	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")

@@ -238,7 +238,7 @@ func TestPlaceholderNeedsTokens(t *testing.T) {
 	cfg := defaultConfig()
 	cfg.Listen = strings.Replace(free.Addr().String(), "127.0.0.1", "127.0.0.9", 1)
 	cfg.ValidTokens = tokensOf(t, "read")
-	p, err := server.StartPlaceholder(t.Context(), cfg, waiting("for node2"), zerolog.Nop())
+	p, err := server.StartPlaceholder(t.Context(), cfg, "", waiting("for node2"), zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
 	}
