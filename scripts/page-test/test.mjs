@@ -3,6 +3,7 @@
 // dark mode and with the keyboard. Transactions with HTML must appear as text. Screenshots go to page-shots/.
 import assert from 'node:assert/strict';
 import { mkdir } from 'node:fs/promises';
+import { createServer, request } from 'node:http';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import axe from 'axe-core';
@@ -122,6 +123,28 @@ const waitForColours = (page, selector, ...want) => until(`${selector} has the c
 
 const shot = (page, name, fullPage = true) => page.screenshot({ path: path.join(shots, `${name}.png`), fullPage });
 
+// servePrefix starts a proxy that serves a node only below /baton/. change may edit each piece of an answer.
+async function servePrefix(node, change) {
+  const server = createServer((from, to) => {
+    if (!from.url.startsWith('/baton/')) return to.writeHead(404).end();
+    const forwarded = request(node.url + from.url.slice('/baton'.length), (answer) => {
+      to.writeHead(answer.statusCode, answer.headers);
+      answer.setEncoding('utf8').on('data', (piece) => to.write(change(piece))).on('end', () => to.end());
+    });
+    to.on('close', () => forwarded.destroy());
+    return forwarded.on('error', () => to.destroy()).end();
+  });
+  await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
+  return server.unref();
+}
+
+// addDemoted adds two silent machines without a vote to the cluster events in a piece of a stream.
+const addDemoted = (piece) => piece.replaceAll(/^data: (.*"verdict".*)$/gm, (_, json) => {
+  const event = JSON.parse(json);
+  for (const id of ['node4', 'node5']) event.members.push({ ...event.members[0], id, voter: false, alive: false });
+  return `data: ${JSON.stringify(event)}`;
+});
+
 async function main() {
   await mkdir(shots, { recursive: true });
   const cluster = await Cluster.create(path.join(top, 'bin', 'baton'), 3, 1_000_000);
@@ -150,6 +173,22 @@ async function main() {
       await waitForColours(page, '#quorum', 'ink');
       await waitForColours(page, '.member progress', 'accent', 'past', 'past');
       await waitForText(page, 'members', /(Address127\.0\.0\.1:\d+Version[^–]+?Free disk[\d\s.]+ [MGT]iB.*){3}/);
+    });
+
+    await step('the page works below a prefix, and counts machines that have lost their votes', async () => {
+      const proxy = await servePrefix(here, (piece) => (piece.includes('event: cluster') ? addDemoted(piece) : piece));
+      const below = await context.newPage();
+      collectErrors(below);
+      await below.goto(`http://127.0.0.1:${proxy.address().port}/baton/`);
+      await waitForText(below, 'link-text', 'Live');
+      await waitForText(below, 'quorum', '3 of 5');
+      await waitForText(below, 'quorum-note', '3 of 3 voters, 2 needed');
+      await waitForColours(below, '#quorum', 'warn');
+      await below.getByRole('link', { name: 'API', exact: true }).click();
+      await below.getByText('/v1/transactions').first().waitFor();
+      assert.deepEqual(browserErrors, []);
+      await below.close();
+      proxy.close();
     });
 
     await step('new blocks and transactions appear without a reload', async () => {

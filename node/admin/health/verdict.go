@@ -91,6 +91,25 @@ func (v Voters) String() string {
 	}
 }
 
+// machines returns "3 of 5 machines, " if that differs from the count of the voters, and a machine is silent. The
+// voters alone hide the machines that have lost their votes. A member that has left on request does not count.
+func machines(c *api.Cluster) string {
+	all, alive := 0, 0
+	for _, m := range c.Members {
+		if m.Held {
+			continue
+		}
+		all++
+		if m.Alive {
+			alive++
+		}
+	}
+	if alive == all || all == CountVoters(c).All {
+		return ""
+	}
+	return fmt.Sprintf("%d of %d machines, ", alive, all)
+}
+
 // missing returns the sentences that name the missing voters, each with a full stop before it.
 func (v Voters) missing() (text string) {
 	if len(v.Silent) > 0 {
@@ -109,7 +128,7 @@ func (v Voters) missing() (text string) {
 func leaderless(c *api.Cluster) api.Problem {
 	v := CountVoters(c)
 	if v.Spare() < 0 {
-		return NewProblem(api.ReasonNoMajority, "%v%s", v, v.missing())
+		return NewProblem(api.ReasonNoMajority, "%s%v%s", machines(c), v, v.missing())
 	}
 	for _, m := range c.Members {
 		if Fresh(m) && m.ID != c.Node && m.State == api.StateLeader && m.Term >= c.Term && c.LeaderlessMs > 1000 {
@@ -147,7 +166,7 @@ func Judge(c *api.Cluster) api.Verdict {
 		return out
 	}
 	out.Level = api.LevelWarning
-	out.Text = "WARNING: " + v.String() + v.missing()
+	out.Text = "WARNING: " + machines(c) + v.String() + v.missing()
 	return out
 }
 

@@ -28,6 +28,12 @@ func kill(c *api.Cluster, indexes ...int) {
 	}
 }
 
+func demoteTwo(c *api.Cluster) {
+	c.Members[3].Voter = false
+	c.Members[4].Voter = false
+	c.Quorum = 2
+}
+
 func ail(c *api.Cluster, i int, reason api.Reason) {
 	c.Members[i].Problems = append(c.Members[i].Problems, NewProblem(reason, "%s!", reason))
 }
@@ -52,7 +58,11 @@ func TestJudge(t *testing.T) {
 		{func(*api.Cluster) {}, 0, "OK: 5 of 5 voters, 2 more may fail", ""},
 		{func(c *api.Cluster) { c.PausedUntil = 2e12 }, 0, "OK: 5 of 5", ""},
 		{func(c *api.Cluster) { kill(c, 4) }, 1, "4 of 5 voters, 1 more may fail. Silent: n5 (h5)", "replace"},
-		{func(c *api.Cluster) { kill(c, 4); c.Members[4].Voter = false }, 1, "WARNING: 4 of 4", "replace"},
+		{func(c *api.Cluster) { demoteTwo(c); kill(c, 3, 4) }, 1, "WARNING: 3 of 5 machines, 3 of 3 voters", "replace"},
+		{
+			func(c *api.Cluster) { demoteTwo(c); kill(c, 0, 2); c.Leader = "" },
+			2, "3 of 5 machines, 1 of 3 voters answers, 2 are needed", "recover",
+		},
 		{func(c *api.Cluster) { c.Members[4] = api.ClusterMember{ID: "n5", Held: true} }, 0, "OK: 4 of 4", ""},
 		{func(c *api.Cluster) { c.Members[2].Empty = true }, 1, "With an empty data directory: n3 (h3)", ""},
 		{func(c *api.Cluster) { ail(c, 2, api.ReasonDiskFull) }, 1, "WARNING: 4 of 5", "Free space"},

@@ -3,6 +3,7 @@ package page_test
 import (
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"regexp"
 	"strings"
 	"testing"
@@ -100,10 +101,11 @@ func TestSelfContained(t *testing.T) {
 			t.Errorf("%s holds %q", path, bad)
 		}
 		for _, m := range reference.FindAllStringSubmatch(text, -1) {
-			to := m[1] + m[2]
-			if rest, ok := strings.CutPrefix(to, "./"); ok {
-				to = "/page/" + rest
+			// An absolute path would leave the prefix below which a proxy serves the node.
+			if strings.HasPrefix(m[1]+m[2], "/") {
+				t.Errorf("%s refers to the absolute path %s", path, m[1]+m[2])
 			}
+			to := (&url.URL{Path: path}).ResolveReference(&url.URL{Path: m[1] + m[2]}).Path
 			if !served[to] && !strings.HasPrefix(to, "/v1/") && to != "/metrics" {
 				t.Errorf("%s refers to %q, which is not served", path, to)
 			}

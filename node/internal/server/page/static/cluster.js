@@ -134,10 +134,14 @@ export function showCluster(c) {
   byId('tip').title = c.tip_hash;
   const voters = c.members.filter((m) => m.voter);
   const up = voters.filter((m) => m.alive).length;
-  put(byId('quorum'), `${up} of ${voters.length}`);
-  put(byId('quorum-note'), `${c.quorum} needed`);
+  // A machine that has lost its vote is still missing. One that has left on request is not.
+  const machines = c.members.filter((m) => !m.held);
+  const running = machines.filter((m) => m.alive).length;
+  put(byId('quorum'), `${running} of ${machines.length}`);
+  put(byId('quorum-note'), machines.length === voters.length ? `${c.quorum} needed`
+    : `${up} of ${voters.length} voters, ${c.quorum} needed`);
   byId('quorum').classList.toggle('ill', up < c.quorum);
-  byId('quorum').classList.toggle('warn', up >= c.quorum && up < voters.length);
+  byId('quorum').classList.toggle('warn', up >= c.quorum && running < machines.length);
 
   // The lease of another node was reported heard_ms ago.
   const left = leader ? Math.max(0, leader.lease_ms - Math.max(0, leader.heard_ms)) : 0;

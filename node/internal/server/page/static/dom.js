@@ -129,7 +129,8 @@ export const date = (ms) => {
 export async function request(path, accept, signal) {
   const token = sessionStorage.getItem('token');
   const headers = { Accept: accept, ...(token && { Authorization: `Bearer ${token}` }) };
-  const answer = await fetch(path, { headers, signal, credentials: 'omit' });
+  // The path begins where the page does, because a proxy may serve the node below a prefix.
+  const answer = await fetch(`.${path}`, { headers, signal, credentials: 'omit' });
   if (answer.ok) return answer;
   const error = (await answer.json().catch(() => null))?.error;
   if (error?.code === 'bad_token' || error?.code === 'missing_scope') {
