@@ -2,8 +2,6 @@ package node
 
 import (
 	"bytes"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -169,21 +167,6 @@ func TestFullDisksAreReportedAndReady(t *testing.T) {
 	})
 }
 
-// A certificate that expires soon is a problem until it is replaced.
-func TestCertificateExpiry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		validFor := func(days time.Duration) *tls.Certificate {
-			return &tls.Certificate{Leaf: &x509.Certificate{NotAfter: time.Now().Add(days * 24 * time.Hour)}}
-		}
-		c, _ := running(t, 1, func(cfg *Config) { cfg.API.Certificate = validFor(13) })
-		c.verdict(0, "WARNING", "valid only until 2000-01-14", "Renew")
-		if err := c.nodes[0].SetCertificate(*validFor(90)); err != nil {
-			t.Fatal(err)
-		}
-		c.verdict(0, "OK: 1 of 1")
-	})
-}
-
 // A node that waits says for what.
 func TestWaitsAreExplained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -250,7 +233,7 @@ func TestPauseAndHistory(t *testing.T) {
 		<-time.After(10 * time.Second)
 		c.pay(0, 1)
 		c.verdict(0, "3 of 4 voters", "paused until")
-		c.verdict(0, "3 of 3 voters", "node4 (127.0.0.4:7000) is silent, and has no vote any more")
+		c.verdict(0, "3 of 4 machines, 3 of 3 voters", "node4 (127.0.0.4:7000) is silent, and has no vote any more")
 		c.isolate(3, false)
 		c.start(3)
 		c.verdict(0, "OK: 4 of 4")

@@ -24,7 +24,7 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 		Use: "check", Short: "Check a config file and the files that it names", Args: cobra.NoArgs,
 		Long: "check validates a node's config like `baton run`, including environment variables, but starts\n" +
 			"nothing. It reads the config, the genesis file and the key files, and checks their modes and\n" +
-			"whether they fit together and to this program's application.\n\n" +
+			"whether they fit together and to this program's application. It refuses an expired certificate.\n\n" +
 			"It gives the key files to the user of the service, as each start does. Then it tries the files and\n" +
 			"directories as that user, and prints a drop-in if the sandbox of the unit forbids a path or a port.\n\n" +
 			"It compares members, keys and timings with the other nodes that run, and fails for a difference\n" +

@@ -17,8 +17,8 @@ func newReloadCmd(p *Program) *cobra.Command {
 		Use: "reload", Short: "Make a running node reload its config", Args: cobra.NoArgs,
 		Long: "reload applies the settings that can change while the node runs, and reads the files of the\n" +
 			"tokens, the gossip keys and the API's certificate again. `man 5 baton-config` marks these\n" +
-			"settings. reload prints the changed settings and those that need a restart. An invalid config\n" +
-			"changes nothing.\n\n" +
+			"settings. reload prints the changed settings and those that need a restart. An invalid config,\n" +
+			"or a new certificate that has expired, changes nothing.\n\n" +
 			"SIGHUP and `systemctl reload` do the same, and only log the result.",
 		Example: "  baton reload",
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/host"
@@ -39,6 +40,12 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 	}
 	if err != nil {
 		return nil, fmt.Errorf("genesis %s: %w", files.Config.Paths().Genesis, err)
+	}
+	// The node itself starts with an expired certificate, because its vote does not depend on the API.
+	if files.TLS != nil {
+		if err := settings.ValidityOf(files.TLS).Check(time.Now()); err != nil {
+			return nil, fmt.Errorf("%w: renew %s", err, files.Config.Paths().TLSCert)
+		}
 	}
 	if _, err := host.CheckAccess(ctx, n.Binary.Name, n.ConfigFile, files.Config, user); err != nil {
 		return nil, err

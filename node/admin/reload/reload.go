@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
@@ -53,6 +54,14 @@ func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
 	if err != nil {
 		return none, err
 	}
+	// A certificate that has expired while in use must not keep the operator from other changes, as of the tokens.
+	newCertificate := next.TLS != nil &&
+		(r.files.TLS == nil || !reflect.DeepEqual(next.TLS.Certificate, r.files.TLS.Certificate))
+	if newCertificate {
+		if err := settings.ValidityOf(next.TLS).Check(time.Now()); err != nil {
+			return none, err
+		}
+	}
 
 	// From here on, invalid files cause no more errors. Settings that cannot change now need a restart.
 	d := r.compare(next)
@@ -73,7 +82,7 @@ func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
 		n.SetTokens(next.Tokens)
 		r.files.Tokens = next.Tokens
 	}
-	if next.TLS != nil && r.files.TLS != nil && !reflect.DeepEqual(next.TLS.Certificate, r.files.TLS.Certificate) {
+	if newCertificate && r.files.TLS != nil {
 		if err := n.SetCertificate(*next.TLS); err != nil {
 			return none, err
 		}

@@ -338,7 +338,7 @@ func (b *Base) serveReaders(ctx context.Context) error {
 	mux.Handle("POST "+ReportPath, b.server.Protect(settings.ScopeMonitor, http.HandlerFunc(b.receiveReport)))
 	readers := statesync.Readers{
 		Handler: mux, MaxConns: b.files.Readers,
-		Certificate: b.cfg.API.Certificate, Logger: b.cfg.Logger,
+		TLS: b.server.TLSConfig(), Logger: b.cfg.Logger,
 	}
 	b.Go(func(ctx context.Context) {
 		if err := readers.Serve(ctx, ln); err != nil {

@@ -18,9 +18,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// certificateWarning is how long before its expiry a certificate is a problem.
-const certificateWarning = 14 * 24 * time.Hour
-
 // Examine implements health.Source: it adds the problems that every node can have to those of the head.
 func (b *Base) Examine(now time.Time) []api.Problem {
 	c := b.role.Node.Cluster()
@@ -40,9 +37,13 @@ func (b *Base) Examine(now time.Time) []api.Problem {
 			problems = append(problems, source.Examine(now)...)
 		}
 	}
-	if end, ok := b.server.CertificateExpiry(); ok && end.Sub(now) < certificateWarning {
-		problems = append(problems, health.NewProblem(api.ReasonCertificate,
-			"the certificate of the API is valid only until %s", health.Date(end.UnixMilli())))
+	if valid, ok := b.server.CertificateValidity(); ok {
+		if err := valid.Check(now); err != nil {
+			problems = append(problems, health.NewProblem(api.ReasonCertificate, "%v", err))
+		} else if valid.EndsSoon(now) {
+			problems = append(problems, health.NewProblem(api.ReasonCertificate,
+				"the certificate of the API is valid only until %s", health.Date(valid.Until.UnixMilli())))
+		}
 	}
 	return problems
 }
@@ -131,8 +132,8 @@ func (b *Base) collectHealth(s Samples) {
 	s.Gauge("failures_tolerated", "How many more voters may fail until the majority is lost; negative without one.",
 		float64(voters.Spare()))
 	s.Gauge("paused", "1 while an operator has paused the automatic changes of the members.", Truth(c.PausedUntil > 0))
-	if end, ok := b.server.CertificateExpiry(); ok {
+	if valid, ok := b.server.CertificateValidity(); ok {
 		s.Gauge("certificate_expiry_timestamp_seconds", "Unix time at which the TLS certificate of the API expires.",
-			float64(end.Unix()))
+			float64(valid.Until.Unix()))
 	}
 }

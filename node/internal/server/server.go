@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/server/page"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/httpserver"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // Server serves the API of one node. Make it with [New], then [Server.Start], then once [Server.Shutdown].
@@ -111,7 +112,7 @@ func New(cfg Config, backend Backend, parser Parser, log zerolog.Logger) (*Serve
 
 // admit returns the answer for a request above the rate limit, and nil for all others.
 func (s *Server) admit(now time.Time, r *fairshare.Request, path string) error {
-	if slices.Contains(s.uncounted, path) {
+	if slices.Contains(s.uncounted, path) || fromOperator(r.Request) {
 		return nil
 	}
 	if len(s.cfg.Proxies) == 0 && fairshare.NamesClient(r.Header) {
@@ -216,14 +217,17 @@ func (s *Server) SetCertificate(cert tls.Certificate) error {
 	return nil
 }
 
-// CertificateExpiry returns when the present certificate expires, and false without one.
-func (s *Server) CertificateExpiry() (time.Time, bool) {
+// CertificateValidity returns when the present certificate is valid, and false without one.
+func (s *Server) CertificateValidity() (settings.Validity, bool) {
 	cert := s.cert.p.Load()
-	if cert == nil || cert.Leaf == nil {
-		return time.Time{}, false
+	if cert == nil {
+		return settings.Validity{}, false
 	}
-	return cert.Leaf.NotAfter, true
+	return settings.ValidityOf(cert), true
 }
+
+// TLSConfig returns a new TLS config for another listener, or nil without a certificate. It follows SetCertificate.
+func (s *Server) TLSConfig() *tls.Config { return s.cert.config() }
 
 // SetRateLimit changes Config.RateLimit and Config.RateBurst. All clients start with an unused limit.
 func (s *Server) SetRateLimit(perSecond, burst int) { s.rates.set(perSecond, burst) }

@@ -23,21 +23,18 @@ type Readers struct {
 	Handler http.Handler
 	// MaxConns bounds the open connections.
 	MaxConns int
-	// Certificate is for HTTPS. Nil means plain HTTP.
-	Certificate *tls.Certificate
-	Logger      zerolog.Logger
+	// TLS has the certificate for HTTPS. Nil means plain HTTP.
+	TLS    *tls.Config
+	Logger zerolog.Logger
 }
 
 // Serve serves until ctx ends, and then closes the listener and all connections. It returns an error if it has to end
 // earlier.
 func (r *Readers) Serve(ctx context.Context, l net.Listener) error {
 	conns := &fairshare.Listener{Listener: l, Pool: fairshare.NewPool(int64(r.MaxConns)), WriteBuffer: readerBuffer}
-	var config *tls.Config
-	if r.Certificate != nil {
-		config = &tls.Config{
-			Certificates: []tls.Certificate{*r.Certificate}, NextProtos: []string{ALPN, "http/1.1"},
-			MinVersion: tls.VersionTLS12,
-		}
+	config := r.TLS.Clone()
+	if config != nil {
+		config.NextProtos = []string{ALPN, "http/1.1"}
 	}
 	srv := httpserver.New(r.Handler, httpserver.Timeouts{Header: 5 * time.Second, Idle: time.Minute}, 16<<10, r.Logger)
 	r.Logger.Info().Stringer("addr", l.Addr()).Msg("serving states and final blocks to readers")
