@@ -224,6 +224,7 @@ func (e *engineObserver) Finalized(b *block.Block) {
 	e.submit.Finalized(b)
 	e.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
 	(*Node)(e).watchUpgrade()
+	e.recorder.Finalized(b, e.finals.State().Signers())
 }
 
 // checkCode tells the election at once whether this node can build the first block of another version: the chain

@@ -117,7 +117,7 @@ type Inspection struct {
 type HistoryEntry struct {
 	// Time is in Unix milliseconds, by the clock of the node that recorded the event.
 	Time int64 `json:"time"`
-	// Kind is leader, transfer, step_down, member, silent, returned, start, stop, version, pause or recovery.
+	// Kind is leader, transfer, step_down, member, silent, returned, start, stop, version, key, pause or recovery.
 	Kind string `json:"kind"`
 	// Member is the node that the event is about, if any.
 	Member string `json:"member,omitempty"`

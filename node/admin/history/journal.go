@@ -1,6 +1,6 @@
-// Package history keeps the timeline of a cluster for operators: leaders, members, versions, pauses and recoveries.
-// Each node records what it sees in a file beside its marker, which outlives restarts and an emptied data directory.
-// [Merge] makes one timeline of the records of several nodes. Nothing is decided by it.
+// Package history keeps the timeline of a cluster for operators: leaders, members, versions, keys, pauses and
+// recoveries. Each node records what it sees in a file beside its marker, which outlives restarts and an emptied data
+// directory. [Merge] makes one timeline of the records of several nodes. Nothing is decided by it.
 package history
 
 import (
@@ -33,6 +33,7 @@ const (
 	kindStart    = "start"
 	kindStop     = "stop"
 	kindVersion  = "version"
+	kindKey      = "key"
 	kindPause    = "pause"
 	kindRecovery = "recovery"
 )

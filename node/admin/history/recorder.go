@@ -2,16 +2,20 @@ package history
 
 import (
 	"context"
+	"encoding/hex"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -114,6 +118,22 @@ func (r *Recorder) Upgraded(e *api.UpgradeEvent, blockTimeMs int64) {
 		"the chain runs version %s of the application at block %d", e.Version, e.Height)
 }
 
+// Finalized records the rotation of the processor key in a final block, if it has one. signers are those of the state
+// after that block.
+func (r *Recorder) Finalized(b *block.Block, signers block.Signers) {
+	rotation := signers.Newest()
+	if len(signers.Rotations) == 0 || rotation.From != b.Header.Height {
+		return
+	}
+	by := "the previous key"
+	if slices.Contains(signers.Root.PublicKeys, rotation.Signatures[0].PublicKey) {
+		by = "the root key"
+	}
+	e := api.HistoryEntry{Time: b.Header.TimeMs, Kind: kindKey, Key: "key " + rotation.PublicKey.String()}
+	r.record(zerolog.DebugLevel, e, "the processor key %s signs from block %d on, granted by %s", rotation.PublicKey,
+		rotation.From, by)
+}
+
 // Configuration records what has changed in a configuration.
 func (r *Recorder) Configuration(cfg core.Configuration) {
 	old := r.members
@@ -146,6 +166,12 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindMember, Member: e.ID, Key: r.key(ver, e.ID, e.Change)},
 			"%s %s; voters: %d", health.Name(e.ID, m.Addr), texts[e.Change], len(cfg.Voters()))
 	}
+	for _, m := range old.Members {
+		if was, is := nodeKey(old, m.ID), nodeKey(cfg, m.ID); was != "" && is != "" && was != is {
+			e := api.HistoryEntry{Kind: kindKey, Member: string(m.ID), Key: r.key(ver, m.ID, kindKey)}
+			r.record(zerolog.InfoLevel, e, "%s has the new node key %s", m.ID, is)
+		}
+	}
 	if until := consensus.PausedUntil(cfg); until != consensus.PausedUntil(old) {
 		text := "automatic changes of the members are resumed"
 		if until > 0 {
@@ -153,6 +179,16 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 		}
 		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindPause, Key: r.key(ver, kindPause, until)}, "%s", text)
 	}
+}
+
+// nodeKey returns the key that a configuration has for a node, in hex, or "".
+func nodeKey(cfg core.Configuration, id core.NodeID) string {
+	admission, _ := cfg.Admission(id) // without one the decoding fails
+	info, err := peerapi.DecodeAdmission(admission.Info)
+	if err != nil {
+		return ""
+	}
+	return hex.EncodeToString(info.Key)
 }
 
 // Event follows the election, to know why a leadership has ended.

@@ -1,0 +1,28 @@
+package command
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestHistoryShowsNewKeys(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 3)
+	s.start()
+	until(t, s.on(0, "key rotate-processor"), "exit 0")
+	request := s.dir + "/request.json"
+	until(t, s.on(0, "key rotate-processor --request "+request), "exit 0")
+	good(t, "key", "grant", "--key", s.dir+"/roots/root1.json", request)
+	until(t, s.on(0, "key rotate-processor --grant "+request), "exit 0")
+	s.pay()
+	s.replaceKey(0, 2, "")
+	nodeKey := strings.TrimSpace(good(t, "key", "show", "--key", s.file(2, "keys/node.json")))
+	until(t, s.on(1, "history"), "signs from block 1 on, granted by the previous key", "granted by the root key",
+		"node3 has the new node key "+nodeKey)
+	// All three nodes have recorded each event, and the payment is no rotation.
+	if text := good(t, s.on(1, "history")...); strings.Count(text, "granted by the root key") != 1 {
+		t.Errorf("history prints\n%s", text)
+	}
+}
