@@ -218,7 +218,12 @@ func TestStatusAndHealth(t *testing.T) {
 	if a := do(t, "GET", base+"/readyz", ""); a.status != 200 {
 		t.Errorf("readyz: %d %s", a.status, a.body)
 	}
+	if a := do(t, "OPTIONS", base+"/readyz", ""); a.status != 200 { // as HAProxy asks by default
+		t.Errorf("OPTIONS readyz: %d %s", a.status, a.body)
+	}
 	b.ready = errors.New("60 blocks behind")
+	wantError(t, "OPTIONS readyz", do(t, "OPTIONS", base+"/readyz", ""), 503, "not_ready")
+	wantError(t, "OPTIONS leader", do(t, "OPTIONS", base+"/leader", ""), 503, "not_leader")
 	if d := wantError(t, "readyz", do(t, "GET", base+"/readyz", ""), 503,
 		"not_ready"); d.Message != "60 blocks behind" {
 		t.Errorf("readyz: %s", d.Message)
@@ -261,7 +266,7 @@ func TestUnknownPathsAndMethods(t *testing.T) {
 		{"POST", "/v1/status", "GET, HEAD"},
 		{"DELETE", "/v1/blocks/1", "GET, HEAD"},
 		{"OPTIONS", "/v1/events", "GET, HEAD"},
-		{"MADEUP", "/healthz", "GET, HEAD"},
+		{"MADEUP", "/healthz", "GET, HEAD, OPTIONS"},
 	} {
 		a := do(t, c.method, base+c.path, "")
 		wantError(t, c.method+c.path, a, 405, "method_not_allowed")

@@ -41,7 +41,7 @@ type router struct {
 	server *Server
 }
 
-// newRouter returns a router for the routes. GET routes also serve HEAD.
+// newRouter returns a router for the routes. GET routes also serve HEAD, and those for load balancers OPTIONS.
 func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, routes []route) *router {
 	rt := &router{log: log, routes: routes, mux: http.NewServeMux(), metrics: m, writeTimeout: writeTimeout}
 	byPath := make(map[string]map[string]route)
@@ -52,6 +52,9 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 		byPath[r.path][r.method] = r
 	}
 	for path, methods := range byPath {
+		if slices.Contains([]string{pathHealth, pathReady, pathLeader}, path) {
+			methods[http.MethodOptions] = methods[http.MethodGet] // the default method of HAProxy's health checks
+		}
 		var allowed []string
 		for method := range methods {
 			allowed = append(allowed, method)
