@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -58,6 +59,18 @@ func chapter(file, heading string) ([]block, error) {
 		err = fmt.Errorf("%s has no commands below %q", file, heading)
 	}
 	return blocks, err
+}
+
+// plainCluster returns the blocks that start the cluster of the first chapter without TLS and tokens, as the other
+// chapters expect it.
+func plainCluster() ([]block, error) {
+	files, errFiles := chapter("OPERATING.md", "Write the files")
+	begin, errBegin := chapter("OPERATING.md", "Begin the chain")
+	payments, errPayments := chapter("OPERATING.md", "Send a payment")
+	if err := errors.Join(errFiles, errBegin, errPayments); err != nil {
+		return nil, err
+	}
+	return slices.Concat(files, begin, payments[len(payments)-1:]), nil
 }
 
 // missing returns the first line of want that got lacks, or has in another order. It returns "" if there is none.

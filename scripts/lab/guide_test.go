@@ -38,9 +38,11 @@ func readScenario(t *testing.T, file string) (steps []step) {
 	aliases := map[string]string{}
 	var replacements []string
 	add := func(b block) {
-		for i, name := range b.on {
-			b.on[i] = cmp.Or(aliases[name], name)
+		var machines []string
+		for _, name := range b.on {
+			machines = append(machines, strings.Fields(cmp.Or(aliases[name], name))...)
 		}
+		b.on = machines
 		steps = append(steps, step{block: b})
 	}
 	for n, line := range strings.Split(string(text), "\n") {
@@ -60,6 +62,14 @@ func readScenario(t *testing.T, file string) (steps []step) {
 			aliases[name] = machine
 		case verb == "replace":
 			replacements = append(strings.Fields(rest), replacements...)
+		case verb == "start":
+			blocks, err := plainCluster()
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, b := range blocks {
+				add(b)
+			}
 		case verb == "follow":
 			for _, b := range followed(t, strings.Split(rest, ": ")) {
 				b.script = strings.NewReplacer(replacements...).Replace(b.script)

@@ -11,10 +11,11 @@
 // A guide has only real steps. The files in testdata add the damage and the checks. TestGuide runs each file on fresh
 // machines, and each chapter with commands must be in one of them. A machine boots when it is first used.
 //
+//	start                    start the cluster of the first chapter, without TLS and tokens
 //	follow FILE: HEADING     run the blocks of a chapter; with ": 2-3" after it only those blocks
 //	on MACHINE, ...          run the indented lines below; a line that begins with > is expected output
 //	lab ARGUMENTS            run lab.sh
-//	alias NAME MACHINE       from here on, the machine of that name is this one
+//	alias NAME MACHINE...    from here on, that name stands for these machines
 //	replace OLD NEW          from here on, the chapters have that other text
 //
 // To run one scenario with a package that exists, and to keep its machines after a failure:
@@ -56,7 +57,7 @@ func start(ctx context.Context, args []string) error {
 	if slices.ContainsFunc([]string{"admin", "node1", "node2", "node3"}, l.exists) {
 		return errors.New("a lab exists: remove it with `scripts/lab/lab.sh down`")
 	}
-	blocks, err := chapter("OPERATING.md", "Start a cluster")
+	blocks, err := plainCluster()
 	if err == nil {
 		err = l.provide("baton.deb", args[0])
 	}

@@ -24,7 +24,8 @@ func newCheckCmd(p *Program) *cobra.Command {
 		Use: "check --stop ID", Short: "Check whether a node may be stopped now", Args: cobra.NoArgs,
 		Long: "check asks all members, and succeeds if the chain goes on without the node ID: there is a leader,\n" +
 			"and a majority of the voters besides ID answers, has caught up and can store blocks. It changes\n" +
-			"nothing, so two operators who check at the same time may both get a yes.",
+			"nothing, so two operators who check at the same time may both get a yes. Check and stop one\n" +
+			"machine after the other: in Ansible, with serial: 1.",
 		Example: "  baton check --stop node2 --wait 5m",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := admin.AwaitSafe(cmd.Context(), wait, func(c *api.Cluster) error { return health.MayStop(c, id) })
