@@ -132,7 +132,7 @@ func (c *Core) campaignAfterExit(now Instant, id NodeID, direct bool) {
 }
 
 // mayCampaignEarly reports whether this node is one of those that campaign before the election timeout when the leader
-// has exited. A node without reserved disk space is not: it must campaign last (R24).
+// has exited. A node that is Unable is not: it must campaign last (R24).
 func (c *Core) mayCampaignEarly() bool {
 	return c.role == RoleFollower && c.selfVoter() && c.fitness != Unable
 }

@@ -20,8 +20,8 @@ const (
 	LastResort
 	// Unfit is a node that would lead badly at present. It campaigns later still.
 	Unfit
-	// Unable is a node without reserved disk space. It campaigns last, but it does campaign: if all disks are full, the
-	// cluster still needs a leader for reads (R24).
+	// Unable is a node that cannot do a leader's work, such as one without reserved disk space. It campaigns last, but
+	// it does campaign: if all disks are full, the cluster still needs a leader for reads (R24).
 	Unable
 	// Leaving is a node that is about to stop. It does not campaign.
 	Leaving
@@ -79,7 +79,7 @@ func (c *Core) SetFitness(now Instant, f Fitness) {
 }
 
 // fitnessDelay is added to the election timeout of a node that should not lead, so that others campaign first. A node
-// without reserved disk space waits for at least four election timeouts in which nobody else is elected (R24).
+// that is Unable waits for at least four election timeouts in which nobody else is elected (R24).
 //
 // Fitness only delays a campaign. It is never a reason to refuse a vote, because the unfit node may be the only one
 // that reaches a majority (R4).

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -26,7 +27,10 @@ const (
 	reserveShare  = 4 // the reserve is a quarter of HealthConfig.FreeBytes (PROTOCOL R24)
 )
 
-var errLowSpace = errors.New("little free space")
+var (
+	errLowSpace = errors.New("little free space")
+	errNoCode   = errors.New("no code for the next block")
+)
 
 // ErrNoSpace is the result of a check that found less free space than the reserve.
 var ErrNoSpace = errors.New("no free space in reserve")
@@ -138,7 +142,9 @@ func (h *Health) Run(ctx context.Context) {
 			clock = h.cfg.Clock.Check()
 		}
 		if h.cfg.Code != nil {
-			code = h.cfg.Code.MissingCode()
+			if err := h.cfg.Code.MissingCode(); err != nil {
+				code = fmt.Errorf("%w: %w", errNoCode, err)
+			}
 		}
 		writes := disk.poll(ctx)
 		if writes != nil {
@@ -146,6 +152,12 @@ func (h *Health) Run(ctx context.Context) {
 		}
 		h.set(errors.Join(space, writes), store.poll(ctx), app.poll(ctx), errors.Join(code, clock, keys))
 	}
+}
+
+// cannotBuild reports whether the result of the checks keeps a leader from building any block for clients. Such a node
+// ranks below every node that is only unfit (PROTOCOL R24).
+func cannotBuild(err error) bool {
+	return errors.Is(err, ErrNoSpace) || errors.Is(err, errNoCode) || errors.Is(err, keyring.ErrMissing)
 }
 
 // RefuseLeadership makes sure that a node that is about to stop is not elected any more: the cluster would lose its
@@ -175,7 +187,7 @@ func (h *Health) set(disk, store, app, other error) {
 	}
 	err, fitness, why := errors.Join(disk, store, app, other), core.Fit, ""
 	switch {
-	case errors.Is(err, ErrNoSpace):
+	case cannotBuild(err):
 		fitness, why = core.Unable, oneLine(err)
 	case err != nil:
 		fitness, why = core.Unfit, oneLine(err)
@@ -184,7 +196,7 @@ func (h *Health) set(disk, store, app, other error) {
 	case h.cfg.LeadLast:
 		fitness, why = core.LastResort, `it has "lead": "last"`
 	}
-	h.noSpace.Store(fitness == core.Unable)
+	h.noSpace.Store(errors.Is(err, ErrNoSpace))
 	h.impaired.Store(err != nil)
 	h.why.Store(&why)
 	h.mu.Lock()

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -51,6 +52,16 @@ func TestHealthReportsFitness(t *testing.T) {
 	h.set(errLowSpace, nil, nil, nil)
 	if want := (fitnessLog{core.Unfit, core.Unable, core.Fit, core.Leaving}); !slices.Equal(log, want) {
 		t.Errorf("the election was told %v, want %v", log, want)
+	}
+}
+
+// A node without the processor key ranks as low as one without space, but it does not report a full disk to clients.
+func TestMissingKeyIsUnable(t *testing.T) {
+	var log fitnessLog
+	h := NewHealth(HealthConfig{Disk: blockstore.Disk()}, &log)
+	h.set(errLowSpace, nil, nil, keyring.ErrMissing)
+	if !slices.Equal(log, fitnessLog{core.Unable}) || h.NoSpace() {
+		t.Errorf("the election was told %v; no space: %t", log, h.NoSpace())
 	}
 }
 

@@ -108,6 +108,11 @@ func (e *Engine) buildUpgrade(t target, nowMs int64) (delay time.Duration, done 
 		if done, err := e.buildRotation(t, parent, nowMs); done {
 			return 0, true, err
 		}
+		// Perhaps no member has the key. A committed block would then stay unsigned for ever, and no later block could
+		// become final, not even that of a rotation by the root key (PROTOCOL K4).
+		if e.cfg.Keys.Key(parent.Signers().Newest().PublicKey) == nil {
+			return keyRetry, true, nil
+		}
 		wanted, open := e.initiate.Load(), parent.Proposal()
 		if wanted == nil || open == nil || open.Version != wanted.Version || open.Height != wanted.Height {
 			return 0, false, nil

@@ -42,6 +42,7 @@ type DiskFault struct {
 	Hang bool          // fsyncs do not return
 	Fail bool          // fsyncs fail
 	Full bool          // there is no free space
+	Low  bool          // 100 MiB are free
 }
 
 var errIO = &fs.PathError{Op: "fsync", Path: "disk", Err: syscall.EIO}
@@ -447,6 +448,9 @@ func (d *Disk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	defer d.mu.Unlock()
 	if d.fault.Full {
 		return vfs.DiskUsage{TotalBytes: 1 << 41, UsedBytes: 1 << 41}, nil
+	}
+	if d.fault.Low {
+		return vfs.DiskUsage{AvailBytes: 100 << 20, TotalBytes: 1 << 41, UsedBytes: 1<<41 - 100<<20}, nil
 	}
 	return vfs.DiskUsage{AvailBytes: 1 << 40, TotalBytes: 1 << 41, UsedBytes: 1 << 40}, nil
 }

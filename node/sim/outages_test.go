@@ -1,0 +1,74 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/sim/simulated"
+)
+
+// This file has the outages that a cluster must end, or avoid, without an operator.
+
+// A block that nobody can sign would keep the block of every later rotation from becoming final.
+func TestNoBlockWithoutTheKey(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, _, _ *machine) {
+		p.loseProcessorKey(p.machines)
+		height := a.height()
+		if err := p.send(a, `{"type":"note","text":"early"}`, 5*time.Second); err == nil {
+			p.problem("K4: a transaction is final without the key")
+		}
+		for _, m := range a.node().Cluster().Members {
+			if m.Tip > height {
+				p.problem("K4: %s has block %d, which nobody can sign", m.ID, m.Tip)
+			}
+		}
+		if p.rotateUntilDone(a, true, false) {
+			p.pay(a, 1)
+		}
+	})
+}
+
+// loseProcessorKey replaces the processor key, and restarts some machines with an empty state_dir.
+func (p *payer) loseProcessorKey(on []*machine) {
+	p.rotate(on[0], false, false)
+	p.await("all have the rotation", p.settled())
+	for _, m := range on {
+		p.halt(m)
+		p.removeRing(m)
+	}
+	p.answering(on...)
+	p.await("all are ready", p.settled())
+}
+
+// send submits the first transaction of an account that makes no payments, and waits for some time.
+func (p *payer) send(m *machine, message string, limit time.Duration) error {
+	tx, err := client.Build(client.Chain{ID: chainID}, newKey(1, 7, 0), 0, 0, json.RawMessage(message))
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	_, err = m.node().Submit(ctx, tx)
+	return err
+}
+
+// The leader lacks the code of a forced upgrade. The other nodes are unfit too, but they can build blocks.
+func TestLeaderWithoutCodeYieldsToLowDisks(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		for _, m := range []*machine{b, c} {
+			m.install(p.version(1))
+			m.disk.SetFault(simulated.DiskFault{Low: true})
+			p.restart(m)
+			p.await("all are ready", p.settled())
+		}
+		if p.leader() != a {
+			p.t.Fatalf("%s does not lead any more", a.id)
+		}
+		p.propose(p.version(1).CodeVersion(), true)
+		p.await("the chain has switched", func() bool { return b.node().State().LastSwitch() > 0 })
+		p.pay(b, 1)
+	})
+}
