@@ -85,6 +85,26 @@ func TestVerifyWithAnOlderProgram(t *testing.T) {
 	}
 }
 
+// After an upgrade the program may drop the first version. A new replica then gets block 0 and a state from others.
+func TestNewReplicaWithoutTheFirstVersion(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	u := newUpgradeable(t)
+	host, _, _ := strings.Cut(apiListen(t, u.conf), ":")
+	u.await(t, "", "config", "set", "sync.listen", host+":7003")
+	defer u.start(t, u.newer)()
+	u.await(t, "version shop-2 since block 3", "upgrade", "propose", "--to", "shop-2", "--wait", "1m")
+
+	latest := New("shop", allModules, shop{version: "shop-2"})
+	replica := &upgradeable{older: latest, newer: latest, conf: writeReplica(t, u.dir, host, ownHost())}
+	if code, _, stderr := latest.run(t, "config", "check", "--config", replica.conf); code != 0 {
+		t.Fatal(stderr)
+	}
+	defer replica.start(t, latest)()
+	replica.await(t, "shop-2", "block", "show", "latest")
+}
+
 // Every mistake with an upgrade gets one line that says what to do, and changes nothing.
 func TestUpgradeMistakes(t *testing.T) {
 	if testing.Short() {

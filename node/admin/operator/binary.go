@@ -73,8 +73,8 @@ func (b *Binary) OpenNode(file string) (*config.Node, error) {
 		return nil, err
 	}
 	empty := !n.Config.HasData()
-	if _, err := b.Executor(n.Genesis); err != nil &&
-		(!errors.Is(err, chain.ErrNoCode) || empty && len(n.Config.Peer.Peers) < 2) {
+	canAskOthers := n.Config.Replica() || len(n.Config.Peer.Peers) > 1
+	if _, err := b.Executor(n.Genesis); err != nil && (!errors.Is(err, chain.ErrNoCode) || empty && !canAskOthers) {
 		return nil, fmt.Errorf("genesis %s: %w", n.Config.Paths().Genesis, err)
 	}
 	if !n.Config.Replica() && empty {

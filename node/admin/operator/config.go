@@ -33,7 +33,8 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 		return nil, err
 	}
 	_, err = n.Binary.GenesisHash(files.Genesis) // the application reads its section
-	if errors.Is(err, chain.ErrNoCode) && !files.Config.HasData() {
+	// A replica never begins a chain: it gets block 0 from the processors.
+	if errors.Is(err, chain.ErrNoCode) && !files.Config.HasData() && !files.Config.Replica() {
 		err = fmt.Errorf("%w; so this node can only join others that run the chain", err)
 	} else if errors.Is(err, chain.ErrNoCode) {
 		err = nil
