@@ -72,3 +72,21 @@ func TestLeaderWithoutCodeYieldsToLowDisks(t *testing.T) {
 		p.pay(b, 1)
 	})
 }
+
+// A node that has installed a snapshot leaves the last free space of its disk to new blocks.
+func TestNoOldBlocksOnALowDisk(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, _, c *machine) {
+		p.halt(c)
+		p.pay(a, 100)
+		c.empty()
+		c.disk.SetFault(simulated.DiskFault{Low: true})
+		c.start()
+		p.await("the node has caught up", p.settled())
+		hasAll := func() bool { return c.node().Status().Base <= 1 }
+		if p.until(10*time.Second, hasAll) {
+			p.problem("R24: %s has fetched old blocks onto a low disk", c.id)
+		}
+		c.disk.SetFault(simulated.DiskFault{})
+		p.await("the node has all blocks", hasAll)
+	})
+}

@@ -268,12 +268,22 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 	return append(notes, facts...), problems
 }
 
-// MayStop returns nil if the chain goes on while the member id is stopped. The error names the voters that are missing
-// for that. c should be the answer about api.TopicCluster.
-func MayStop(c *api.Cluster, id string) error { return mayLose(c, id, c.Quorum) }
+// MayStop returns nil if the chain is no worse off while the member id is stopped. The error names the voters that are
+// missing for that. c should be the answer about api.TopicCluster.
+//
+// A problem of another voter does not count if the member has it too. Equal machines fail together, and the remedy
+// often needs a restart of one after the other. A voter that does not answer always counts.
+func MayStop(c *api.Cluster, id string) error { return mayLose(c, id, c.Quorum, Reasons()...) }
 
-// MayRemove is MayStop for a member that gives up its vote, which can make the majority smaller.
-func MayRemove(c *api.Cluster, id string) error { return mayLose(c, id, (CountVoters(c).All-1)/2+1) }
+// MayLoseData is MayStop for a member that does not return with its data directory. The others must then commit
+// without it before it can vote again, so their problems count. Only damage is excused: if several nodes are damaged,
+// each has to begin again while the others work.
+func MayLoseData(c *api.Cluster, id string) error { return mayLose(c, id, c.Quorum, api.ReasonDamaged) }
+
+// MayRemove is MayLoseData for a member that gives up its vote, which can make the majority smaller.
+func MayRemove(c *api.Cluster, id string) error {
+	return mayLose(c, id, (CountVoters(c).All-1)/2+1, api.ReasonDamaged)
+}
 
 // MayLoseBlocks returns an error if a member has last reported old blocks that no living member has, and that another
 // one wants to keep. Blocks that are on no machine, as after a restore from a state, are no reason to wait.
@@ -301,7 +311,9 @@ func MayLoseBlocks(c *api.Cluster, id string) error {
 	return nil
 }
 
-func mayLose(c *api.Cluster, id string, quorum int) error {
+// mayLose returns nil if a quorum of voters works without the member id. A problem with an excusable reason does not
+// count against a voter if that member has it too.
+func mayLose(c *api.Cluster, id string, quorum int, excusable ...api.Reason) error {
 	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
 	switch {
 	case i < 0:
@@ -313,18 +325,21 @@ func mayLose(c *api.Cluster, id string, quorum int) error {
 	case c.Leader == "":
 		return fmt.Errorf("the cluster has no leader: %s", leaderless(c).Text)
 	}
-	// If several nodes are damaged, each has to begin again while the others work.
-	_, damaged := Find(c.Members[i].Problems, api.ReasonDamaged)
+	shared := func(p api.Problem) bool {
+		_, found := Find(c.Members[i].Problems, p.Reason)
+		return found && slices.Contains(excusable, p.Reason)
+	}
 	working, missing := 0, ""
 	for _, m := range c.Members {
 		if !m.Voter || m.ID == id {
 			continue
 		}
-		if damaged {
-			m.Problems = slices.DeleteFunc(slices.Clone(m.Problems), func(p api.Problem) bool {
-				return p.Reason == api.ReasonDamaged
-			})
+		// These problems also keep a node from being ready, and no wait ends that.
+		if p, found := Find(m.Problems, api.ReasonCodeMissing, api.ReasonStuck); found && shared(p) {
+			m.Ready = true
+			m.Syncing = false
 		}
+		m.Problems = slices.DeleteFunc(slices.Clone(m.Problems), shared)
 		if why := cmp.Or(unfit(m), unlinked(c, m, id)); why != "" {
 			missing += "; " + Name(m.ID, m.Addr) + " " + why
 		} else {

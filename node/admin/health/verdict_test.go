@@ -160,13 +160,34 @@ func TestProgress(t *testing.T) {
 	}
 }
 
+// Nodes that have the same problem may restart one by one. None of them may lose its data, and no other node may stop.
+func TestMayStopWithASharedProblem(t *testing.T) {
+	for _, reason := range []api.Reason{api.ReasonDiskFull, api.ReasonProcessorKey, api.ReasonCodeMissing} {
+		c := five()
+		for i := range 4 {
+			ail(c, i, reason)
+			c.Members[i].Ready = reason != api.ReasonCodeMissing
+		}
+		if err := MayStop(c, "n1"); err != nil {
+			t.Errorf("%s: %v", reason, err)
+		}
+		if MayStop(c, "n5") == nil || MayLoseData(c, "n1") == nil || MayRemove(c, "n1") == nil {
+			t.Errorf("%s: the healthy node may stop, or another one may go for good", reason)
+		}
+		kill(c, 2, 3)
+		if err := MayStop(c, "n1"); err == nil || !strings.Contains(err.Error(), "n3 (h3) does not answer") {
+			t.Errorf("%s, beside silent voters: %v", reason, err)
+		}
+	}
+}
+
 // If all nodes are damaged, each may begin again. A healthy node may not stop beside damaged ones.
 func TestMayStopDamaged(t *testing.T) {
 	c := five()
 	for i := range 4 {
 		ail(c, i, api.ReasonDamaged)
 	}
-	if damaged, healthy := MayStop(c, "n1"), MayStop(c, "n5"); damaged != nil || healthy == nil {
+	if damaged, healthy := MayLoseData(c, "n1"), MayStop(c, "n5"); damaged != nil || healthy == nil {
 		t.Errorf("a damaged node: %v; the healthy one: %v", damaged, healthy)
 	}
 	if text := Judge(c).Text; !strings.Contains(text, "no majority is healthy") {

@@ -97,7 +97,7 @@ func mayBeginAgain(c *api.Cluster, id string) error {
 	if c.Leader != "" && slices.Contains(c.Invited, id) {
 		return nil // it has promised nothing to this cluster: a recovery has invited it with the data of the old one
 	}
-	if err := health.MayStop(c, id); err != nil {
+	if err := health.MayLoseData(c, id); err != nil {
 		return err
 	}
 	switch {

@@ -46,7 +46,7 @@ func (n *Node) Replace(ctx context.Context, next config.NewNode, force bool) (*R
 		return nil, fmt.Errorf("%s is not replaced: %w", next.ID, err)
 	}
 	m, _ := MemberOf(c, next.ID) // an invited node is no voter
-	res := &Replacement{JoinResult: written[0], Stalls: m.Voter && health.MayStop(c, next.ID) != nil}
+	res := &Replacement{JoinResult: written[0], Stalls: m.Voter && health.MayLoseData(c, next.ID) != nil}
 	if res.Stalls {
 		return res, n.admitNeededVoter(ctx, res.JoinResult)
 	}
@@ -60,7 +60,7 @@ func (n *Node) Replace(ctx context.Context, next config.NewNode, force bool) (*R
 // without force, because its id was probably a mistake.
 func mayReplace(c *api.Cluster, next config.NewNode, force bool) error {
 	m, known := MemberOf(c, next.ID)
-	needed := health.MayStop(c, next.ID)
+	needed := health.MayLoseData(c, next.ID)
 	if known && force && needed == nil {
 		return nil
 	}

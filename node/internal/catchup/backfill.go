@@ -31,13 +31,13 @@ type Backfill struct {
 // NewBackfill returns a Backfill.
 func NewBackfill(deps Deps) *Backfill { return &Backfill{deps: deps, batch: batchBlocks} }
 
-// Run fetches blocks while some are missing, until ctx ends.
+// Run fetches blocks while some are missing and the disk has space, until ctx ends.
 func (b *Backfill) Run(ctx context.Context) {
 	store := b.deps.Store
 	active := false
 	for pause := backfillCheck; wait.Sleep(ctx, pause); {
 		pause = backfillCheck
-		if base, lowest, missing := b.missing(); missing {
+		if base, lowest, missing := b.missing(); missing && b.deps.hasSpace() {
 			if !active {
 				b.deps.Logger.Info().Uint64("from", uint64(base)).Uint64("down_to", uint64(lowest)).
 					Msg("fetching the blocks below the installed snapshot")

@@ -29,6 +29,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/catchup/repair"
@@ -57,6 +58,13 @@ type Deps struct {
 	CheckpointEvery block.Height
 	Retention       settings.Retention
 	Logger          zerolog.Logger
+}
+
+// hasSpace reports whether the disk has room for old blocks and events. The last free space is for new blocks: a
+// write that fails ends the node (PROTOCOL R24).
+func (d *Deps) hasSpace() bool {
+	_, low := health.Find(d.Monitor.Problems(), api.ReasonDiskLow, api.ReasonDiskFull)
+	return !low
 }
 
 // Chain is the final chain of this node, see [execution.FinalChain].

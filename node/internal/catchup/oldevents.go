@@ -29,6 +29,10 @@ func (o *OldEvents) Reached() block.Height { return block.Height(o.reached.Load(
 // Run fetches events while some are missing, until ctx ends.
 func (o *OldEvents) Run(ctx context.Context) {
 	for pause := backfillCheck; wait.Sleep(ctx, pause); {
+		if !o.hasSpace() {
+			pause = backfillCheck
+			continue
+		}
 		bytes, err := o.step(ctx)
 		switch {
 		case ctx.Err() != nil:
