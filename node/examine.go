@@ -74,6 +74,7 @@ func (n *Node) facts() *health.Facts {
 		link := health.Link{
 			Connected: slices.Contains(connected, id), DatagramsLost: m.DatagramsLost,
 			LargeLost: m.Alive && n.prober.LargeLost(id), OtherKey: n.link.HasOtherKey(id),
+			NameUnresolved: n.link.NameUnresolved(id),
 		}
 		link.Failure, link.KeyRefused = n.link.Failure(id)
 		link.KeyRefused = link.KeyRefused && !n.agent.Behind(id, election.Cfg.Version)

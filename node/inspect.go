@@ -21,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/reachable"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -142,8 +143,9 @@ func (n *Node) Disabled(version string) []string {
 	return consensus.DecodeRegister(n.raft.Status().Cfg.Register).DisabledIn(version)
 }
 
-// connectTimeout is how long InspectPeers waits for its connections to the peers.
-const connectTimeout = 3 * time.Second
+// connectTimeout is how long InspectPeers waits at most until its first attempt to reach each peer has a result. That
+// includes the look-up of a host name.
+const connectTimeout = 30 * time.Second
 
 // uncounted is a counter that nobody reads.
 type uncounted struct{}
@@ -161,7 +163,7 @@ func (c *Config) InspectPeers(ctx context.Context, topic api.Topic) ([]api.Inspe
 	cfg := c.Peer
 	// A second user of the node's key would displace the connections of the first.
 	for _, addr := range slices.Compact([]string{cfg.Listen, cfg.Self().Addr}) {
-		if conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", addr); err == nil {
+		if conn, err := reachable.Dial(ctx, new(net.Dialer).DialContext, "tcp", addr, time.Second); err == nil {
 			return nil, errors.Join(fmt.Errorf("a process listens at %s, but %s has no admin socket: %s starts, "+
 				"stands by, or runs with another data directory or on another machine", addr,
 				c.DataDir, cfg.ID), conn.Close())

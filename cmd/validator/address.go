@@ -19,6 +19,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/sec"
 	"github.com/libp2p/go-libp2p/p2p/security/noise"
+
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 const (
@@ -88,15 +90,15 @@ func (a nodeAddress) listenAddress(identity ed25519.PrivateKey) (string, error) 
 
 // dial connects to the node. With noise, the signer authenticates with identity, and the node must prove its id.
 func (a nodeAddress) dial(ctx context.Context, identity ed25519.PrivateKey) (net.Conn, error) {
-	d := net.Dialer{Timeout: dialTime}
 	if a.scheme == schemeUnix {
+		d := net.Dialer{Timeout: dialTime}
 		link, err := d.DialContext(ctx, schemeUnix, a.endpoint)
 		if errors.Is(err, fs.ErrPermission) {
 			err = fmt.Errorf("%w: the signer needs the group of the socket, and the node needs UMask=0007", err)
 		}
 		return link, err
 	}
-	link, err := d.DialContext(ctx, schemeTCP, a.endpoint)
+	link, err := reachable.Dial(ctx, new(net.Dialer).DialContext, schemeTCP, a.endpoint, dialTime)
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/hedge"
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 var (
@@ -158,9 +159,7 @@ func NewHTTP(dial func(ctx context.Context, network, address string) (net.Conn, 
 		Transport: &http.Transport{
 			DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 				// the transport goes on after the end of the request
-				ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-				defer cancel()
-				return dial(ctx, network, address)
+				return reachable.Dial(ctx, dial, network, address, dialTimeout)
 			},
 			TLSHandshakeTimeout:   5 * time.Second,
 			ExpectContinueTimeout: time.Second,

@@ -81,7 +81,7 @@ func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.M
 ) (*gossip, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	g := &gossip{
-		id: cfg.ID, serviceAddr: cfg.ServiceAddr, deliver: deliver, count: count, log: l, names: newResolver(ctx),
+		id: cfg.ID, serviceAddr: cfg.ServiceAddr, deliver: deliver, count: count, log: l, names: newResolver(ctx, l),
 		packets: make(chan outgoing, sendQueue), ctx: ctx, cancel: cancel,
 		unknownNodes: newLimiter(time.Minute), announced: map[core.NodeID]addrs{},
 		alive: map[core.NodeID]bool{}, long: map[core.NodeID]chan outgoing{},

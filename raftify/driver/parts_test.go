@@ -84,13 +84,14 @@ func TestInboxBackPressure(t *testing.T) {
 func TestResolverNeverWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		r := newResolver(ctx)
+		var log strings.Builder
+		r := newResolver(ctx, slog.New(slog.NewTextHandler(&log, nil)))
 		ip, fail := netip.MustParseAddr("10.1.1.1"), error(nil)
 		asked := 0
-		r.lookup = func(context.Context, string) ([]netip.Addr, error) {
+		r.lookup = func(ctx context.Context, _ string) ([]netip.Addr, error) {
 			asked++
-			time.Sleep(time.Second) //nolint:forbidigo // simulated time
-			return []netip.Addr{netip.MustParseAddr("fd00::1"), ip}, fail
+			<-time.After(5 * time.Second) // the first name server is dead
+			return []netip.Addr{netip.MustParseAddr("fd00::1"), ip}, errors.Join(fail, ctx.Err())
 		}
 		if ap, ok := r.resolve("192.0.2.1:7"); !ok || ap.String() != "192.0.2.1:7" {
 			t.Errorf("literal: %v, %v", ap, ok)
@@ -112,8 +113,8 @@ func TestResolverNeverWaits(t *testing.T) {
 			}
 			r.wg.Wait()
 		}
-		if asked != 2 {
-			t.Errorf("asked %d times", asked)
+		if asked != 2 || !strings.Contains(log.String(), "server failure") {
+			t.Errorf("asked %d times, and logged %q", asked, log.String())
 		}
 		for _, bad := range []string{"host", "host:x", ":"} {
 			if _, ok := r.resolve(bad); ok {
@@ -193,7 +194,8 @@ func TestMovedPeerIsResolvedAgain(t *testing.T) {
 		"another node has its old address": {"c", old, moved},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := &gossip{names: newResolver(t.Context()), count: &counters{}, packets: make(chan outgoing, 1)}
+			names := newResolver(t.Context(), slog.Default())
+			g := &gossip{names: names, count: &counters{}, packets: make(chan outgoing, 1)}
 			answer := old
 			g.names.lookup = func(context.Context, string) ([]netip.Addr, error) {
 				return []netip.Addr{answer.Addr()}, nil

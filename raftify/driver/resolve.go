@@ -2,6 +2,7 @@ package driver
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"net/netip"
 	"strconv"
@@ -10,15 +11,16 @@ import (
 )
 
 const (
-	refreshAfter   = 15 * time.Second // an older address is resolved again, and used until then
-	resolveTimeout = 3 * time.Second
-	retryAfter     = time.Second / 2 // replaces refreshAfter while there is no address, or the node there is silent
+	refreshAfter = 15 * time.Second // an older address is resolved again, and used until then
+	retryAfter   = time.Second / 2  // replaces refreshAfter while there is no address, or the node there is silent
 )
 
 // resolver resolves host:port to ip:port and never blocks its caller. A name that was not resolved yet has no
 // address. If the name server stops answering, the last address stays valid.
 type resolver struct {
 	ctx    context.Context
+	log    *slog.Logger
+	failed *limiter // of the log lines, by host
 	wg     sync.WaitGroup
 	lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 
@@ -32,9 +34,9 @@ type hostEntry struct {
 	busy  bool
 }
 
-func newResolver(ctx context.Context) *resolver {
+func newResolver(ctx context.Context, log *slog.Logger) *resolver {
 	return &resolver{
-		ctx: ctx, hosts: map[string]*hostEntry{},
+		ctx: ctx, log: log, failed: newLimiter(time.Minute), hosts: map[string]*hostEntry{},
 		lookup: func(ctx context.Context, host string) ([]netip.Addr, error) {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		},
@@ -86,6 +88,9 @@ func (r *resolver) host(host string, age time.Duration) netip.Addr {
 
 func (r *resolver) refresh(host string, e *hostEntry) {
 	ip, err := r.lookupOne(host)
+	if err != nil && r.ctx.Err() == nil && r.failed.allow(host) {
+		r.log.Warn("the host name of a peer does not resolve", "host", host, "error", err)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e.busy = false
@@ -99,9 +104,8 @@ func (r *resolver) lookupOne(host string) (netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return ip, nil
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, resolveTimeout)
-	defer cancel()
-	ips, err := r.lookup(ctx, host)
+	// There is no time limit of ours. The system's resolver has one, and needs 5 s to pass a dead name server.
+	ips, err := r.lookup(r.ctx, host)
 	if err != nil {
 		return netip.Addr{}, err
 	}

@@ -1,5 +1,6 @@
 // Package reachable finds the address at which other machines reach this one. Debian's installer and cloud-init write
 // "127.0.1.1 NAME" into /etc/hosts, so a listener on the machine's own name would be closed to all other machines.
+// The package also has [Dial], for connections to other machines by their names.
 package reachable
 
 import (
@@ -12,10 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 )
-
-const lookupTimeout = 3 * time.Second
 
 // anywhere is an address outside of every network (RFC 5737). The route to it is the default route.
 var anywhere = netip.AddrFrom4([4]byte{192, 0, 2, 1})
@@ -83,8 +81,6 @@ func hostOf(addr string) string {
 
 // lookup returns the addresses of host, IPv4 first, and none after an error.
 func lookup(ctx context.Context, host string) []netip.Addr {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
 	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	for i := range ips {
 		ips[i] = ips[i].Unmap()

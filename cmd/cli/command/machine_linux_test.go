@@ -144,3 +144,12 @@ func TestHostNamesOfDebian(t *testing.T) {
 		}
 	}
 }
+
+// The status names a host name that does not resolve. With one dead name server of two, the nodes find each other, and
+// a client finds a node.
+func TestDeadNameServer(t *testing.T) {
+	if _, err := exec.LookPath("python3"); err != nil && os.Getenv("CI") != "true" {
+		t.Skip("needs python3")
+	}
+	clitest.MustHave(t, inNamespaces(t, "deadnameserver.sh"), "lookup n2.test", "block 1")
+}

@@ -57,6 +57,8 @@ type Link struct {
 	Failure    string
 	// OtherKey is set if the node at the address of the member has another key than this node knows for it.
 	OtherKey bool
+	// NameUnresolved is set if Failure is that of the look-up of its host name.
+	NameUnresolved bool
 	// DatagramsLost is set if its messages arrive only over TCP, and LargeLost if only small packets pass.
 	DatagramsLost, LargeLost bool
 }
@@ -290,7 +292,7 @@ func WhyNoBootstrap(c *api.Cluster) string {
 	return ""
 }
 
-// network returns the faults of the ways to members that are alive.
+// network returns the faults of the ways to members that are alive, and the host names that do not resolve.
 func (e *Examiner) network(f *Facts, now time.Time) (problems []api.Problem) {
 	c := f.Cluster
 	if lost := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].DatagramsLost }); len(lost) > 0 {
@@ -306,10 +308,22 @@ func (e *Examiner) network(f *Facts, now time.Time) (problems []api.Problem) {
 		_, known := f.Links[id]
 		return ofLink && !known
 	})
-	unlinked := those(c, func(m api.ClusterMember) bool {
-		return e.held("link "+m.ID, m.Alive && !f.Links[m.ID].Connected, e.limit(), now) &&
-			!f.Links[m.ID].LargeLost
+	down := those(c, func(m api.ClusterMember) bool {
+		link := f.Links[m.ID]
+		return e.held("link "+m.ID, (m.Alive || link.NameUnresolved) && !link.Connected, e.limit(), now)
 	})
+	var unlinked []api.ClusterMember
+	for _, m := range down {
+		switch link := f.Links[m.ID]; {
+		case link.NameUnresolved:
+			p := NewProblem(api.ReasonPeerLink, "the host name of %s does not resolve (%s)", Name(m.ID, m.Addr),
+				link.Failure)
+			p.Next = "Fix the name servers (DNS) of this machine, or add the name to /etc/hosts."
+			problems = append(problems, p)
+		case !link.LargeLost:
+			unlinked = append(unlinked, m)
+		}
+	}
 	if len(unlinked) > 0 {
 		problems = append(problems, NewProblem(api.ReasonPeerLink,
 			"the gossip port of %s answers, but the peer port does not (%s)", names(unlinked),

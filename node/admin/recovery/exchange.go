@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 // A connection carries one request and one answer, each a JSON object.
@@ -97,11 +98,15 @@ func (c *client) closeOnRevocation(ctx context.Context, conn net.Conn, secret bl
 
 // call sends a request. With errNoKey the answer may have a brief status.
 func (c *client) call(ctx context.Context, addr string, q request) (a answer, err error) {
-	dialling, cancel := context.WithTimeout(ctx, dialTimeout)
-	raw, err := c.net.DialContext(dialling, "tcp", addr)
-	cancel()
+	raw, err := reachable.Dial(ctx, c.net.DialContext, "tcp", addr, dialTimeout)
 	if err != nil {
 		return a, fmt.Errorf("%w: %w", errUnreachable, err)
+	}
+	// This limit begins after the dial, because a slow name server must not make a node seem absent.
+	if q.Op == opStatus {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, statusTimeout)
+		defer cancel()
 	}
 	defer raw.Close() //nolint:errcheck // the answer is complete
 	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
@@ -139,8 +144,6 @@ func (c *client) call(ctx context.Context, addr string, q request) (a answer, er
 
 // exchange sends own, which may be nil, and returns the reply of the node at an address.
 func (c *client) exchange(ctx context.Context, addr string, own *NodeStatus) Reply {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
 	a, err := c.call(ctx, addr, request{Op: opStatus, Status: own})
 	r := Reply{Addr: addr, Listens: !errors.Is(err, errUnreachable)}
 	switch {

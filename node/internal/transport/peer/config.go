@@ -53,7 +53,7 @@ type Config struct {
 	MaxConns      int // most incoming connections
 	MaxHandshakes int // most unauthenticated connections; see connLimiter
 
-	DialTimeout      time.Duration // for the TCP connect
+	DialTimeout      time.Duration // for the TCP connect, without the look-up of a host name
 	HandshakeTimeout time.Duration // for TLS and the hello together, on either side
 	// time without data after which a connection counts as dead; pings are sent three times as often
 	IdleTimeout time.Duration

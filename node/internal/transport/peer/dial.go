@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 // keepAlive configures TCP keep-alives. The pings of this package are faster; keep-alives are for connections of other
@@ -121,6 +123,18 @@ func (l *Link) HasOtherKey(id string) bool {
 	return errors.Is(r.failure, errWrongKey)
 }
 
+// NameUnresolved reports whether the newest attempt to connect to a peer failed at the look-up of its host name.
+func (l *Link) NameUnresolved(id string) bool {
+	r, err := l.remote(id, nil)
+	if err != nil {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, unresolved := errors.AsType[*net.DNSError](r.failure)
+	return unresolved
+}
+
 // Reached returns the address at which a peer has last proved its key to a dial of this link, or "".
 func (l *Link) Reached(id string) string {
 	l.mu.Lock()
@@ -200,10 +214,8 @@ func (l *Link) runOutgoing(r *remote, role role, w *frameConn) error {
 
 // dialTLS connects to r and does the TLS handshake. The connection still has the deadline of the handshake.
 func (l *Link) dialTLS(ctx context.Context, r *remote, proto string) (net.Conn, *tls.Conn, error) {
-	limited, cancel := context.WithTimeout(ctx, l.cfg.DialTimeout)
 	addr := r.address()
-	raw, err := l.cfg.Net.DialContext(limited, "tcp", addr)
-	cancel()
+	raw, err := reachable.Dial(ctx, l.cfg.Net.DialContext, "tcp", addr, l.cfg.DialTimeout)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -1,0 +1,34 @@
+package reachable
+
+import (
+	"context"
+	"net"
+	"net/http/httptrace"
+	"os"
+	"time"
+)
+
+// DialFunc opens a connection, like [net.Dialer.DialContext].
+type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
+
+// Dial opens a connection within a limit, which does not count the look-up of a host name.
+//
+// A short limit finds a dead machine soon. But the resolver asks the second name server only after 5 s, and each new
+// look-up begins with the first one. With a limit that included the look-up, one dead name server would make all names
+// unusable. The resolver has its own limits, from resolv.conf.
+func Dial(ctx context.Context, dial DialFunc, network, address string, limit time.Duration) (net.Conn, error) {
+	limited, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timer := time.AfterFunc(limit, cancel)
+	defer timer.Stop()
+	// Package net calls these hooks in each dial, not only for HTTP.
+	hooks := &httptrace.ClientTrace{
+		DNSStart: func(httptrace.DNSStartInfo) { timer.Stop() },
+		DNSDone:  func(httptrace.DNSDoneInfo) { timer.Reset(limit) },
+	}
+	conn, err := dial(httptrace.WithClientTrace(limited, hooks), network, address)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		return nil, &net.OpError{Op: "dial", Net: network + " " + address, Err: os.ErrDeadlineExceeded}
+	}
+	return conn, err
+}
