@@ -40,8 +40,7 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 				health.NewProblem(api.ReasonOtherChain, "%s (that machine is %s)", text, m.Addr))
 		}
 	}
-	if _, found := health.Find(problems, api.ReasonStalled, api.ReasonNoCommit, api.ReasonStuck,
-		api.ReasonNoLeader); found {
+	if _, found := health.Find(problems, api.ReasonStalled, api.ReasonStuck, api.ReasonNoLeader); found {
 		n.prober.Suspect()
 	}
 	return problems

@@ -369,7 +369,7 @@ func (e *Examiner) progress(f *Facts, now time.Time) (problems []api.Problem) {
 	}
 	switch count := f.StepDowns - e.stepDowns; {
 	case count >= stepDownsAlarm && (blocks || now.Sub(e.stepDown) < time.Minute):
-		problems = append(problems, NewProblem(api.ReasonNoCommit,
+		problems = append(problems, NewProblem(api.ReasonStalled,
 			"this node has stepped down %d times for no commit in time%s", count, lacking))
 	case blocks && c.Leader != "", clients:
 		problems = append(problems, NewProblem(api.ReasonStalled,

@@ -176,7 +176,7 @@ func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem,
 		api.ReasonFrozen: "FROZEN", api.ReasonRemoved: "REMOVED", api.ReasonReplaced: "REPLACED",
 		api.ReasonCutOff:    "CUT OFF",
 		api.ReasonNoCluster: "NO CLUSTER", api.ReasonDiskFull: "NO SPACE", api.ReasonCodeMissing: "NO CODE",
-		api.ReasonNoCommit: "STALLED", api.ReasonStalled: "STALLED", api.ReasonLargePackets: "STALLED",
+		api.ReasonStalled: "STALLED", api.ReasonLargePackets: "STALLED",
 		api.ReasonRecovering: "RECOVERING",
 	}
 	if p, found = Find(c.Problems, api.ReasonFrozen, api.ReasonRemoved, api.ReasonReplaced, api.ReasonCutOff); found {
@@ -188,9 +188,9 @@ func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem,
 		}
 		return heads[p.Reason], p, true
 	}
-	stalled, isStalled := Find(problems, api.ReasonNoCommit, api.ReasonStalled)
+	stalled, isStalled := Find(problems, api.ReasonStalled)
 	cause, hasCause := Find(problems, api.ReasonLargePackets, api.ReasonOtherChain, api.ReasonCodeMissing,
-		api.ReasonDiskFailing, api.ReasonNoCommit, api.ReasonPeerLink, api.ReasonChainTime)
+		api.ReasonDiskFailing, api.ReasonPeerLink, api.ReasonClock)
 	if c.Leader == "" {
 		if p = leaderless(c); p.Reason == api.ReasonNoLeader && hasCause {
 			p.Next = cause.Next

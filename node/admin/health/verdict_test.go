@@ -133,7 +133,6 @@ func TestProgress(t *testing.T) {
 		"busy":              func(f *Facts) { f.Cluster.Height++; f.Tip, f.OldestWait = 99, time.Minute },
 		"rejecting":         func(f *Facts) { f.OldestWait = 2 * time.Second },
 		api.ReasonStalled:   func(f *Facts) { f.OldestWait += time.Second },
-		api.ReasonNoCommit:  func(f *Facts) { f.Tip = 1; f.StepDowns++ },
 		api.ReasonStuck:     func(f *Facts) { f.LeaderHeight = 3 },
 		api.ReasonFrozen:    func(f *Facts) { f.LoopAge += time.Second },
 		api.ReasonPeerLink:  func(f *Facts) { f.Links["n3"] = Link{} },
@@ -154,9 +153,18 @@ func TestProgress(t *testing.T) {
 		if healthy := rank(want) < 0; healthy && len(got) > 0 || !healthy && (len(got) != 1 || got[0].Reason != want) {
 			t.Errorf("%s: %+v", want, got)
 		}
-		if text := Summary(got); want == api.ReasonNoCommit && !strings.Contains(text, "reached n1 (h1), n3") {
-			t.Errorf("the peers are not named: %s", text)
-		}
+	}
+}
+
+// A node that steps down again and again reports the stall also while there is no leader.
+func TestStepDownsAreAStall(t *testing.T) {
+	f := &Facts{Cluster: five(), Tip: 1}
+	f.Cluster.Leader = ""
+	e := Examiner{ElectionTimeout: 300 * time.Millisecond}
+	f.StepDowns = stepDownsAlarm
+	p, _ := Find(e.Examine(f, time.Unix(1, 0)), api.ReasonStalled)
+	if !strings.Contains(p.Text, "stepped down 2 times") || !strings.Contains(p.Text, "reached n1 (h1), n3") {
+		t.Errorf("%+v", p)
 	}
 }
 

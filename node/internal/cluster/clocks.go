@@ -131,7 +131,7 @@ func (c *Clocks) Problems() (problems []api.Problem) {
 		problems = append(problems, health.NewProblem(api.ReasonClock, "%v", err))
 	}
 	if err := checkChainTime(c.cfg.Chain.State(), agreed); err != nil {
-		problems = append(problems, health.NewProblem(api.ReasonChainTime, "%v", err))
+		problems = append(problems, health.NewProblem(api.ReasonClock, "%v", err))
 	}
 	return problems
 }

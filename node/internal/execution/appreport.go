@@ -100,6 +100,6 @@ func (r *appReport) loaded(err error) {
 	if r.failed >= failedLoads || !r.hasLoaded {
 		lasts = TroubleLasts
 	}
-	r.monitor.Note("", health.NewProblem(api.ReasonLoads,
+	r.monitor.Note("loads", health.NewProblem(api.ReasonApplication,
 		"the application gets no data from outside on this node; fetches that failed in a row: %d", r.failed), lasts)
 }
