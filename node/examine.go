@@ -20,7 +20,8 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 	n := (*Node)(x)
 	f := n.facts()
 	problems := slices.Concat(n.examiner.Examine(f, now), n.health.Problems(), n.clocks.Problems())
-	if err := n.rotation.Check(); err != nil {
+	// An empty node has only block 0. The key of that block says nothing about the key that the cluster uses now.
+	if err := n.rotation.Check(); err != nil && f.Cluster.ConfigVersion > 0 {
 		problems = append(problems, health.NewProblem(api.ReasonProcessorKey, "%v", err))
 	}
 	if err := n.agent.Check(); err != nil {

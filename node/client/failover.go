@@ -165,7 +165,10 @@ func (c *call[T]) onResult(got result[T]) bool {
 		c.maybeProposed = c.kind.writes()
 	case notProposed:
 	}
-	c.last = fmt.Errorf("%s: %w", c.client.urls[t.index], got.err)
+	// The end of the call cuts off its last attempts. An earlier answer, such as no_leader, explains more.
+	if _, answered := errors.AsType[*APIError](c.last); !answered || !errors.Is(got.err, context.DeadlineExceeded) {
+		c.last = fmt.Errorf("%s: %w", c.client.urls[t.index], got.err)
+	}
 	t.readyAt = time.Now().Add(c.client.backoff(t.tries-1, got.err))
 	c.hedgeAt = time.Now() // after a failure there is no reason to wait
 	return false

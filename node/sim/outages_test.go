@@ -3,9 +3,12 @@ package sim
 import (
 	"context"
 	"encoding/json"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/sim/simulated"
 )
@@ -88,5 +91,24 @@ func TestNoOldBlocksOnALowDisk(t *testing.T) {
 		}
 		c.disk.SetFault(simulated.DiskFault{})
 		p.await("the node has all blocks", hasAll)
+	})
+}
+
+// A client of a cluster without a majority gets the cause, and not only the end of its own time limit.
+func TestClientLearnsOfTheMissingLeader(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.halt(b)
+		p.halt(c)
+		p.await("the leader has stepped down", func() bool { return a.has(api.ReasonNoMajority) })
+		message := json.RawMessage(`{"type":"note","text":"late"}`)
+		tx, err := client.Build(client.Chain{ID: chainID}, newKey(1, 7, 0), 0, 0, message)
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(p.t.Context(), 10*time.Second)
+		defer cancel()
+		if _, err := p.client(a).Submit(ctx, tx); !strings.Contains(fmt.Sprint(err), "no leader can be reached") {
+			p.problem("the error is: %v", err)
+		}
 	})
 }

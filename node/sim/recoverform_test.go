@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/sim/simulated"
 )
 
@@ -170,6 +171,25 @@ func TestEmptyNodeWithARevokedKeyAnswers(t *testing.T) {
 	})
 }
 
+// An empty node has the present key in its files, and reaches no member that has the key of block 0.
+func TestEmptyNodeMissesNoKey(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		p.rotate(a, false, false)
+		p.await("all have the block", p.settled())
+		ring, err := a.ring()
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		lose(a, b, c)
+		c.wipe()
+		c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()
+		p.answering(c)
+		if p.until(5*time.Second, func() bool { return c.has(api.ReasonProcessorKey) }) {
+			p.problem("the node reports: %s", c.node().Status().Health)
+		}
+	})
+}
+
 // No machine has the present key. The members join first, because the grant of the root key ends the wait for them.
 func TestMembersJoinBeforeTheGrant(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
@@ -285,6 +305,11 @@ func TestSurvivorMissedARootRotation(t *testing.T) {
 		added.start()
 		p.await("the new machine has the blocks", func() bool { return added.height() == a.height() })
 		lose(a, b)
+		p.answering(c)
+		if p.until(10*time.Second, func() bool { return added.reports(api.ReasonRemoved) }) {
+			p.problem("the machine with the best chain is told to stop: %s", added.node().Cluster().Verdict.Text)
+		}
+		p.halt(c)
 		p.refuses("I16", c, options([]*machine{a, b}), "does not show its chain")
 		c.empty()
 		p.refuses("I16", c, options([]*machine{a, b}, file), "does not show its chain")

@@ -62,7 +62,8 @@ func TestStatus(t *testing.T) {
 	})
 	const want = `WARNING: 2 of 3 voters, no more may fail. Silent: node3 (10.0.0.3:7000)
   - node2 (10.0.0.2:7000): little ?[2Jspace
-Next: Start the silent node, or fix the network. If its machine is lost: ` + "`baton member replace`" + `.
+Next: Start the silent node, or fix the network. If its machine is lost, and has no successor yet: ` +
+		"`baton member replace`" + `.
 
   NODE   ADDRESS        ROLE      HEIGHT  LAG  TERM  HEALTH    HEARD      RTT     VERSION  UP SINCE
   node1  10.0.0.1:7000  follower  9       1    4     ok        self       -       1.0      2027-01-15 07:59:00 UTC

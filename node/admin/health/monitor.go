@@ -44,7 +44,8 @@ var kinds = []kind{
 	{api.ReasonNoCluster, false, patience, "Start the missing nodes, and open the ports between the machines."},
 	{
 		api.ReasonNoMajority, true, 0,
-		"Start the silent machines, or fix the network. If their disks are lost: `baton recover`.",
+		"Start the silent machines, after `baton member replace` with their new files, or fix the network. " +
+			"Only if their disks are lost: `baton recover`.",
 	},
 	{api.ReasonRecovering, false, 0, "Add machines with `baton member add`, see RECOVERY.md."},
 	{api.ReasonCutOff, true, patience, "Check the processors, and the network to them."},
@@ -52,11 +53,18 @@ var kinds = []kind{
 		api.ReasonLargePackets, true, 0,
 		"Set the MTU of the machines to that of the network between them, or let ICMP pass.",
 	},
-	{api.ReasonOtherChain, true, 0, "Give all machines the same genesis.json."},
+	{
+		api.ReasonOtherChain, true, 0,
+		"Stop the node with the wrong genesis.json, give it the right one, run `baton reinit`, and start it.",
+	},
 	{api.ReasonOtherCluster, true, 0, "Stop that machine, or close the peer port to it. See RECOVERY.md."},
 	{api.ReasonCodeMissing, true, 0, "Install the newer program on that machine, and restart the node."},
-	{api.ReasonProcessorKey, true, 0, "Compare /v1/keys on the nodes, and see KEYS.md."},
-	{api.ReasonDiskFull, true, 0, "Free space on that disk, enlarge it, or lower limits.free_bytes."},
+	{
+		api.ReasonProcessorKey, true, 0,
+		"Start a member that has the key. If none has it, or the chain needs a new one, use the root key: " +
+			"`baton key rotate-processor --request FILE` (KEYS.md).",
+	},
+	{api.ReasonDiskFull, true, 0, "Free space on that disk, enlarge it, or lower limits.free_bytes and restart."},
 	{api.ReasonDiskFailing, true, patience, "Check that disk. If its content is lost: `baton reinit`."},
 	{api.ReasonNoLeader, false, 0, "If it lasts, read the logs of the voters, and run `baton doctor`."},
 	{api.ReasonStalled, true, 0, "Read the log of the leader, and run `baton doctor`: it tests disks and network."},
@@ -90,7 +98,7 @@ var kinds = []kind{
 	},
 	{api.ReasonScheduled, false, 0, "Check the application. `baton message disable` postpones the messages of a type."},
 	{api.ReasonReplica, false, 0, "Run `baton status` on that machine."},
-	{api.ReasonDiskLow, false, 0, "Free space on that disk, or set retention.blocks."},
+	{api.ReasonDiskLow, false, 0, "Free space on that disk, or set retention.blocks and restart."},
 	{api.ReasonCertificate, false, 0, "Renew api.tls_cert, and run `baton reload`."},
 	{api.ReasonBehind, false, patience, "Wait until the node has caught up."},
 }

@@ -157,7 +157,8 @@ func Judge(c *api.Cluster) api.Verdict {
 	lost := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return !m.Alive && !m.Held })
 	switch {
 	case lost:
-		out.Next = "Start the silent node, or fix the network. If its machine is lost: `baton member replace`."
+		out.Next = "Start the silent node, or fix the network. If its machine is lost, and has no successor yet: " +
+			"`baton member replace`."
 	case len(problems) > 0:
 		out.Next = problems[0].Next
 	case len(v.Empty) == 0:
@@ -189,11 +190,15 @@ func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem,
 		return heads[p.Reason], p, true
 	}
 	stalled, isStalled := Find(problems, api.ReasonStalled)
-	cause, hasCause := Find(problems, api.ReasonLargePackets, api.ReasonOtherChain, api.ReasonCodeMissing,
-		api.ReasonDiskFailing, api.ReasonPeerLink, api.ReasonClock)
 	if c.Leader == "" {
-		if p = leaderless(c); p.Reason == api.ReasonNoLeader && hasCause {
-			p.Next = cause.Next
+		p = leaderless(c)
+		_, reported := Find(c.Problems, api.ReasonNoMajority)
+		switch {
+		case p.Reason == api.ReasonNoLeader:
+			p = withCause(c, p, problems)
+		case !reported && c.LeaderlessMs < (2*patience).Milliseconds():
+			// The others are also silent to a node that was just removed, and it needs some seconds to notice that.
+			p.Next = "Run this again in a few seconds, or on another machine."
 		}
 		return "NO LEADER for " + Length(time.Duration(c.LeaderlessMs)*time.Millisecond), p, true
 	}
@@ -204,10 +209,47 @@ func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem,
 			return heads[p.Reason], about(c.Members[i], p), true
 		}
 	}
-	if isStalled && hasCause {
-		stalled.Next = cause.Next
+	return heads[stalled.Reason], withCause(c, stalled, problems), isStalled
+}
+
+// withCause gives a stall, or a wait for a leader, the next step for its cause if one of the problems explains it.
+func withCause(c *api.Cluster, p api.Problem, problems []api.Problem) api.Problem {
+	cause, found := Find(problems, api.ReasonLargePackets, api.ReasonOtherChain, api.ReasonCodeMissing,
+		api.ReasonProcessorKey, api.ReasonDiskFailing, api.ReasonPeerLink)
+	if found {
+		p.Next = cause.Next
+		return p
 	}
-	return heads[stalled.Reason], stalled, isStalled
+	if holder, refuser, found := refusedBlock(c); found {
+		p.Text += fmt.Sprintf(". %s has blocks up to %d that are not final, and %s gets other results",
+			Name(holder.ID, holder.Addr), holder.Tip, Name(refuser.ID, refuser.Addr))
+		p.Next = fmt.Sprintf("Start the silent nodes: a majority without %s drops such blocks. If there is no such "+
+			"majority any more, run `baton recover start` on %[1]s. Then fix the application. See "+
+			"APPLICATION-FAULTS.md.", holder.ID)
+		return p
+	}
+	// A wrong clock stops the chain only before its first block.
+	if cause, found := Find(problems, api.ReasonClock); found && c.Height == 0 {
+		p.Next = cause.Next
+	}
+	return p
+}
+
+// refusedBlock returns a member with a block that is not final, and a voter that lacks the block and reports
+// nondeterminism. No leader may drop such a block if it has come with the takeover (PROTOCOL R13).
+func refusedBlock(c *api.Cluster) (holder, refuser api.ClusterMember, found bool) {
+	for _, refuser = range c.Members {
+		_, differs := Find(refuser.Problems, api.ReasonNondeterminism)
+		if !differs || !refuser.Voter || !Fresh(refuser) {
+			continue
+		}
+		for _, holder = range c.Members {
+			if Fresh(holder) && holder.Tip > max(refuser.Tip, holder.Height) {
+				return holder, refuser, true
+			}
+		}
+	}
+	return holder, refuser, false
 }
 
 // about returns a problem with the name of its node.

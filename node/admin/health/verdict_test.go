@@ -84,6 +84,10 @@ func TestJudge(t *testing.T) {
 			func(c *api.Cluster) { c.Leader, c.LeaderlessMs = "", 13_000; kill(c, 0, 3, 4) }, 2,
 			"NO LEADER for 13 s: 2 of 5 voters answer, 3 are needed. Silent: n1 (h1), n4 (h4), n5 (h5)", "recover",
 		},
+		{
+			func(c *api.Cluster) { c.Leader, c.LeaderlessMs = "", 2000; kill(c, 0, 2, 3, 4) }, 2,
+			"NO LEADER for 2.0 s: 1 of 5", "again in a few seconds", // it may just have been removed
+		},
 		{func(c *api.Cluster) { c.Problems = []api.Problem{{Reason: api.ReasonFrozen}} }, 2, "FROZEN", ""},
 	} {
 		c := five()

@@ -59,10 +59,11 @@ type Agent struct {
 
 	mu        sync.Mutex
 	state     State
-	sightings map[string]sighting // by peer address
-	unproven  sighting            // the newest node of another cluster that has proved nothing
-	asking    map[string]bool     // addresses with a running request
-	informed  map[string]string   // ids of the nodes of this cluster that have the present state, by address
+	sightings map[string]sighting  // by peer address
+	unproven  sighting             // the newest node of another cluster that has proved nothing
+	outdated  map[string]time.Time // by id: when a member has last shown that it lacks a grant of the root keys
+	asking    map[string]bool      // addresses with a running request
+	informed  map[string]string    // ids of the nodes of this cluster that have the present state, by address
 }
 
 // sighting is the newest status of another node.
@@ -89,6 +90,7 @@ func newAgent(cfg Config, store *blockstore.Store) (a *Agent, err error) {
 	a = &Agent{
 		cfg: cfg, store: store, changed: make(chan struct{}, 1),
 		sightings: map[string]sighting{}, asking: map[string]bool{}, informed: map[string]string{},
+		outdated: map[string]time.Time{},
 	}
 	if a.state, err = decodeState(store.Recovery()); err != nil {
 		return nil, err
@@ -168,11 +170,14 @@ func (a *Agent) RemovedBy() *Node {
 	return nil
 }
 
-// Behind reports whether a node has lately shown an older configuration than a version. Such a node may refuse the key
-// of this one only because it has missed its admission.
+// Behind reports whether a node has lately shown an older configuration than a version, or an older grant of the root
+// keys than this node has. Such a node may refuse the key of this one only because it has missed its admission.
 func (a *Agent) Behind(id string, version core.ConfigVersion) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if at, ok := a.outdated[id]; ok && time.Since(at) < sightingLasts {
+		return true
+	}
 	for _, s := range a.sightings {
 		if s.ID == id && s.Members.Version.Compare(version) < 0 && time.Since(s.at) < sightingLasts {
 			return true

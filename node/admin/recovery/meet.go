@@ -29,6 +29,11 @@ func (a *Agent) meet(own, other *NodeStatus) bool {
 	if other.unproven && foreign {
 		a.unproven = sighting{other, time.Now()}
 	}
+	// A member that has missed a rotation by the root keys has no valid key, so it cannot show its configuration.
+	_, member := own.Members.Find(other.ID)
+	if member && other.unproven && other.rootSerial() < own.rootSerial() {
+		a.outdated[other.ID] = time.Now()
+	}
 	if other.unproven && !outranks {
 		return false
 	}
@@ -51,6 +56,14 @@ func (a *Agent) meet(own, other *NodeStatus) bool {
 		return false
 	}
 	return a.state.learn(own.Cluster, a.cfg.Keys.Serial(), other, f)
+}
+
+// rootSerial returns the serial of the newest grant of the root keys in a status, or 0 without one.
+func (s *NodeStatus) rootSerial() uint64 {
+	if len(s.Root) == 0 {
+		return 0
+	}
+	return s.Root[len(s.Root)-1].Serial
 }
 
 // Check returns an error while a node of another cluster answers without a valid processor key. This node ignores that

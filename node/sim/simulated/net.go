@@ -32,8 +32,9 @@ type Route struct {
 	Loss          float64 // share of lost datagrams and of lost attempts to connect
 	Repeat        float64 // share of datagrams that arrive twice
 	Cut           bool
-	NoDatagrams   bool // all datagrams are lost, and streams work
-	MTU           int  // if set, a stream hangs for ever at its first write of more bytes
+	NoDatagrams   bool   // all datagrams are lost, and streams work
+	MTU           int    // if set, a stream hangs for ever at its first write of more bytes
+	ClosedPort    uint16 // if set, a firewall drops the attempts to connect to this port
 	// Retransmit is the share of the writes to streams that are lost, and repeated as TCP does.
 	Retransmit float64
 	// Bandwidth limits all streams together, in bytes a second, with one queue. 0 is no limit.
@@ -274,8 +275,9 @@ func (h *Host) DialContext(ctx context.Context, _, address string) (net.Conn, er
 	}
 	n.mu.Lock()
 	target, dead := n.hosts[to.Addr()], h.dead
+	closed := target != nil && n.route(direction{h.name, target.name}).ClosedPort == to.Port()
 	n.mu.Unlock()
-	if target == nil || dead {
+	if target == nil || dead || closed {
 		<-ctx.Done() // no machine answers
 		return fail(ctx.Err())
 	}

@@ -1,0 +1,488 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/sim/simulated"
+)
+
+// This file follows the advice of `baton status`. Each case causes a trouble, waits for the line "Next", does what that
+// line says, and sees the chain go on.
+
+// extent selects the machines that have a trouble.
+type extent string
+
+const (
+	oneNode    extent = "one node" // a follower
+	twoNodes   extent = "two nodes"
+	allNodes   extent = "all nodes"
+	oneReplica extent = "a replica"
+)
+
+// trouble is a fault with its remedy.
+type trouble struct {
+	reason api.Reason
+	// next is the part of the advice that follow carries out.
+	next          string
+	extents       []extent
+	cause, follow func(p *payer, on []*machine)
+}
+
+func troubles() []trouble {
+	return slices.Concat(troublesOfMembers(), troublesOfNetworks(), troublesOfMachines(), troublesOfPrograms())
+}
+
+func troublesOfMembers() []trouble {
+	recoverOnSurvivor := func(p *payer, lost []*machine) {
+		p.form(p.without(lost...)[0], options(lost))
+	}
+	addAgain := each(func(p *payer, m *machine) {
+		p.halt(m)
+		p.add(m)
+		m.start()
+	})
+	return []trouble{
+		{
+			api.ReasonRemoved, "run `baton member add`",
+			[]extent{oneNode},
+			each(func(p *payer, m *machine) {
+				p.insist(api.MemberRequest{Op: api.MemberRemove, ID: m.id}, func() bool { return !p.isMember(m) })
+			}),
+			addAgain,
+		},
+		{
+			api.ReasonReplaced, "run `baton reinit`",
+			[]extent{oneNode},
+			each(restoreReplacedDirectory), each((*payer).reinit),
+		},
+		{
+			api.ReasonNoMajority, "Start the silent machines",
+			[]extent{twoNodes},
+			each(func(p *payer, m *machine) { p.halt(m) }),
+			func(p *payer, on []*machine) { p.answering(on...) },
+		},
+		{
+			api.ReasonNoMajority, "`baton recover`",
+			[]extent{twoNodes},
+			func(_ *payer, on []*machine) { lose(on...) },
+			func(p *payer, on []*machine) { recoverOnSurvivor(p, on); addAgain(p, on) },
+		},
+		{
+			api.ReasonRecovering, "`baton member add",
+			[]extent{twoNodes},
+			func(p *payer, on []*machine) { lose(on...); recoverOnSurvivor(p, on) },
+			addAgain,
+		},
+		{
+			api.ReasonNoCluster, "run `baton recover start` where the chain is",
+			[]extent{twoNodes},
+			func(p *payer, on []*machine) { lose(on...); p.answering(on...) },
+			func(p *payer, on []*machine) { p.form(p.without(on...)[0], options(nil)) },
+		},
+		{
+			api.ReasonProcessorKey, "use the root key",
+			[]extent{allNodes},
+			func(p *payer, on []*machine) { p.loseProcessorKey(on) },
+			func(p *payer, on []*machine) { p.rotateUntilDone(on[0], true, false) },
+		},
+		{
+			api.ReasonOtherChain, "give it the right one, run `baton reinit`",
+			[]extent{oneNode},
+			each(func(p *payer, m *machine) {
+				other := *p.genesis
+				other.Created = other.Created.Add(-time.Hour)
+				p.halt(m)
+				m.config.Genesis = &other
+				p.reinit(m)
+			}),
+			each(func(p *payer, m *machine) {
+				p.halt(m)
+				m.config.Genesis = p.genesis
+				p.reinit(m)
+			}),
+		},
+	}
+}
+
+// restoreReplacedDirectory lets a node join with a new data directory, and then starts it on its former disk.
+func restoreReplacedDirectory(p *payer, m *machine) {
+	p.halt(m)
+	data := m.disk.Backup(dataDir)
+	state := m.disk.Backup(stateDir)
+	p.reinit(m)
+	p.await("the new directory has caught up", p.settled())
+	p.await("the new directory votes", p.allVote)
+	p.halt(m)
+	m.restore(data, state)
+	m.start()
+}
+
+func troublesOfNetworks() []trouble {
+	// firewall returns a step that changes all routes to the machines.
+	firewall := func(change func(*simulated.Route)) func(*payer, []*machine) {
+		return each(func(p *payer, m *machine) {
+			for _, other := range p.machines {
+				p.net.Change(other.id, m.id, change)
+			}
+		})
+	}
+	const peerPort, syncPort = 7001, 7003
+	closeSources := func(port uint16) func(*payer, *machine) {
+		return func(p *payer, replica *machine) {
+			for _, m := range p.machines {
+				p.net.Change(replica.id, m.id, func(r *simulated.Route) { r.ClosedPort = port })
+			}
+		}
+	}
+	return []trouble{
+		{
+			api.ReasonPeerLink, "Open the peer port",
+			[]extent{oneNode, allNodes},
+			func(p *payer, on []*machine) {
+				firewall(func(r *simulated.Route) { r.ClosedPort = peerPort })(p, on)
+				each(func(p *payer, m *machine) { p.restart(m) })(p, on) // open connections outlast the change
+			},
+			firewall(func(r *simulated.Route) { r.ClosedPort = 0 }),
+		},
+		{
+			api.ReasonUDPLost, "Open the gossip port for UDP",
+			[]extent{oneNode, allNodes},
+			firewall(func(r *simulated.Route) { r.NoDatagrams = true }),
+			firewall(func(r *simulated.Route) { r.NoDatagrams = false }),
+		},
+		{
+			api.ReasonSlow, `set "lead": "last"`,
+			[]extent{oneNode},
+			firewall(func(r *simulated.Route) { r.Delay = 60 * time.Millisecond }),
+			restartWith(func(m *machine) { m.config.LeadLast = true }),
+		},
+		{
+			api.ReasonCutOff, "the network to them",
+			[]extent{oneReplica},
+			each(func(p *payer, m *machine) { p.isolate(m, true) }),
+			each(func(p *payer, m *machine) { p.isolate(m, false) }),
+		},
+		{
+			api.ReasonStuck, "check sync.sources",
+			[]extent{oneReplica},
+			each(func(p *payer, m *machine) {
+				closeSources(syncPort)(p, m)
+				p.restart(m)
+				p.pay(p.leader(), 1)
+			}),
+			each(closeSources(0)),
+		},
+	}
+}
+
+func troublesOfMachines() []trouble {
+	disks := func(f simulated.DiskFault) func(*payer, []*machine) {
+		return each(func(_ *payer, m *machine) { m.disk.SetFault(f) })
+	}
+	repaired := disks(simulated.DiskFault{})
+	// Each clock is wrong by another time, so that no majority agrees.
+	clocks := func(step time.Duration) func(*payer, []*machine) {
+		return func(_ *payer, on []*machine) {
+			for i, m := range on {
+				m.moveClock(time.Duration(i+1) * step)
+			}
+		}
+	}
+	both := []extent{oneNode, allNodes}
+	return []trouble{
+		{api.ReasonDiskLow, "Free space", both, disks(simulated.DiskFault{Low: true}), repaired},
+		{api.ReasonDiskFull, "Free space", both, disks(simulated.DiskFault{Full: true}), repaired},
+		{
+			api.ReasonDiskFull, "lower limits.free_bytes and restart", both,
+			func(p *payer, on []*machine) {
+				restartWith(func(m *machine) { m.config.Limits.FreeBytes = 1 << 30 })(p, on)
+				p.await("all are ready", p.settled())
+				disks(simulated.DiskFault{Low: true})(p, on)
+				p.await("all these disks are full", func() bool {
+					return !slices.ContainsFunc(on, func(m *machine) bool { return !m.has(api.ReasonDiskFull) })
+				})
+			},
+			restartWith(func(m *machine) { m.config.Limits.FreeBytes = 64 << 20 }),
+		},
+		{
+			api.ReasonDiskFailing, "Make state_dir writable", both,
+			func(p *payer, on []*machine) {
+				for _, m := range on {
+					_ = m.disk.RemoveAll(stateDir) // cannot fail
+				}
+				p.pay(p.leader(), 1) // the marker has something to record
+			},
+			each(func(_ *payer, m *machine) { _ = m.disk.MkdirAll(stateDir, 0) }),
+		},
+		{api.ReasonReplica, "on that machine", []extent{oneReplica}, disks(simulated.DiskFault{Full: true}), repaired},
+		{api.ReasonClock, "`timedatectl`", both, clocks(time.Minute), clocks(-time.Minute)},
+	}
+}
+
+func troublesOfPrograms() []trouble {
+	both := []extent{oneNode, allNodes}
+	return []trouble{
+		{
+			api.ReasonCodeMissing, "Install the newer program",
+			[]extent{oneNode},
+			func(p *payer, on []*machine) {
+				restartWith(func(m *machine) { m.install(p.version(1)) })(p, p.without(on...))
+				p.await("all are ready", p.settled())
+				p.propose(p.version(1).CodeVersion(), true)
+			},
+			func(p *payer, on []*machine) { restartWith(func(m *machine) { m.install(p.version(1)) })(p, on) },
+		},
+		{
+			api.ReasonOtherProgram, "Install the same program everywhere", both,
+			restartWith(func(m *machine) { m.setMessage("only_on_"+m.id, "") }),
+			restartWith(func(m *machine) { m.apps = []chain.App{newApp(firstVersion)} }),
+		},
+		{
+			api.ReasonApplication, "Fix what the application needs", both,
+			restartWith(func(m *machine) {
+				m.config.Health = func(context.Context) error { return errors.New("no licence") }
+			}),
+			restartWith(func(m *machine) { m.config.Health = nil }),
+		},
+		{
+			api.ReasonNondeterminism, "fix the application",
+			[]extent{allNodes},
+			func(p *payer, _ []*machine) {
+				p.installNondeterminism()
+				if p.send(p.leader(), nondeterministic, time.Minute) == nil {
+					p.problem("the transaction is final")
+				}
+			},
+			fixNondeterminism,
+		},
+		{
+			api.ReasonStalled, "Start the silent nodes: a majority without",
+			[]extent{oneNode},
+			stallOnInheritedBlock,
+			func(p *payer, on []*machine) {
+				p.answering(on...)
+				p.pay(on[0], 1)
+				fixNondeterminism(p, p.machines)
+			},
+		},
+		{
+			api.ReasonStalled, "run `baton recover start` on",
+			[]extent{oneNode},
+			stallOnInheritedBlock,
+			func(p *payer, on []*machine) {
+				lose(on...)
+				survivors := p.without(on...)
+				if !p.advises("`baton recover start` on " + survivors[0].id) {
+					slices.Reverse(survivors)
+				}
+				p.form(survivors[0], options(on))
+				p.reinit(survivors[1])
+				p.add(on[0])
+				on[0].start()
+				p.pay(survivors[0], 1)
+				fixNondeterminism(p, p.machines)
+			},
+		},
+	}
+}
+
+// nondeterministic is a message of the program of installNondeterminism.
+const nondeterministic = `{"type":"whoami"}`
+
+// installNondeterminism restarts all nodes with a message that stores the name of the machine.
+func (p *payer) installNondeterminism() {
+	restartWith(func(m *machine) { m.setMessage("whoami", m.id) })(p, p.machines)
+	p.await("all are ready", p.settled())
+}
+
+func fixNondeterminism(p *payer, on []*machine) {
+	restartWith(func(m *machine) { m.setMessage("whoami", "nobody") })(p, on)
+}
+
+// setMessage gives the program of a machine one further message, which stores a value.
+func (m *machine) setMessage(name, value string) {
+	a := newApp(firstVersion)
+	a.Handlers = append(a.Handlers, chain.On(name, func(ctx *chain.Context, _ struct{}) error {
+		return ctx.Set([]byte(name), []byte(value))
+	}))
+	m.apps = []chain.App{a}
+}
+
+// stallOnInheritedBlock stops one node. The leader of the other two proposes a block that its follower cannot
+// reproduce, and crashes. After its restart it cannot know whether that block was committed.
+func stallOnInheritedBlock(p *payer, on []*machine) {
+	p.installNondeterminism()
+	p.halt(on[0])
+	running := p.without(on...)
+	p.pay(running[0], 1)
+	leader := p.leader()
+	_ = p.send(leader, nondeterministic, 100*time.Millisecond) // the block is durable then, and cannot become final
+	leader.kill(false)
+	leader.start()
+}
+
+// each returns a step that does something for one machine after the other.
+func each(do func(*payer, *machine)) func(*payer, []*machine) {
+	return func(p *payer, on []*machine) {
+		for _, m := range on {
+			do(p, m)
+		}
+	}
+}
+
+// restartWith returns a step that restarts one node after the other with a change, as the guides do: each one when
+// `check --stop` allows it.
+func restartWith(change func(*machine)) func(*payer, []*machine) {
+	return each(func(p *payer, m *machine) {
+		p.await("check --stop allows "+m.id, func() bool { return m.mayStop() == nil })
+		p.halt(m)
+		change(m)
+		p.answering(m)
+	})
+}
+
+// mayStop runs `check --stop` on a machine.
+func (m *machine) mayStop() error {
+	for _, a := range m.node().Inspect(context.Background(), api.TopicCluster) {
+		var c api.Cluster
+		if a.ID == m.id && json.Unmarshal(a.Answer, &c) == nil {
+			return health.MayStop(&c, m.id)
+		}
+	}
+	return errors.New("no answer")
+}
+
+// has reports whether the node or replica of a machine has a problem.
+func (m *machine) has(reason api.Reason) bool {
+	s := m.server()
+	if s == nil {
+		return false
+	}
+	_, found := health.Find(s.Status().Problems, reason)
+	return found
+}
+
+// verdicts returns the output of `baton status` on all machines that run.
+func (p *payer) verdicts() (all []api.Verdict) {
+	for _, m := range p.all() {
+		if s, runs := m.server().(interface{ Cluster() api.Cluster }); runs {
+			all = append(all, s.Cluster().Verdict)
+		}
+	}
+	return all
+}
+
+// advises reports whether the line "Next" has a text on some machine.
+func (p *payer) advises(text string) bool {
+	return slices.ContainsFunc(p.verdicts(), func(v api.Verdict) bool { return strings.Contains(v.Next, text) })
+}
+
+func TestFollowTheAdvice(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for _, tr := range troubles() {
+		for _, where := range tr.extents {
+			t.Run(string(tr.reason)+"/"+string(where), func(t *testing.T) {
+				plan := &Plan{Nodes: 3}
+				if where == oneReplica {
+					plan.Replicas = 1
+				}
+				problems := problemsWith(t, plan, func(p *payer, a, b, c *machine) {
+					on := map[extent][]*machine{
+						oneNode: {c}, twoNodes: {a, b}, allNodes: {a, b, c}, oneReplica: p.replicas,
+					}
+					p.followAdvice(tr, on[where])
+				})
+				if problems != "" {
+					t.Error(problems)
+				}
+			})
+		}
+	}
+}
+
+func (p *payer) followAdvice(tr trouble, on []*machine) {
+	tr.cause(p, on)
+	advised := func() bool {
+		return slices.ContainsFunc(p.all(), func(m *machine) bool { return m.has(tr.reason) }) && p.advises(tr.next)
+	}
+	if !p.until(recoveryLimit, advised) {
+		p.problem("no node reports %s with the advice %q: %+v", tr.reason, tr.next, p.verdicts())
+		return
+	}
+	tr.follow(p, on)
+	healthy := func() bool {
+		all := p.verdicts()
+		return len(all) == len(p.all()) &&
+			!slices.ContainsFunc(all, func(v api.Verdict) bool { return !strings.HasPrefix(v.Text, "OK: 3 of 3") })
+	}
+	if !p.until(2*recoveryLimit, healthy) {
+		p.problem("the advice has not helped: %+v", p.verdicts())
+		return
+	}
+	p.pay(p.machines[0], 1)
+	p.await("all have the payment", p.settled())
+}
+
+// Each reason has a case above, or a test that needs more than this simulator has, or an advice without a remedy.
+func TestEveryAdviceIsFollowed(t *testing.T) {
+	elsewhere := map[api.Reason]string{
+		api.ReasonLargePackets: "TestWrongMTU",
+		api.ReasonOtherCluster: "TestRecovery",
+		api.ReasonDamaged:      "TestMistakeDeletedFiles",
+		api.ReasonHandler:      "TestMistakeExit",
+		api.ReasonScheduled:    "TestMistakeExit",
+		api.ReasonQuery:        "TestMistakeQuery",
+		api.ReasonIndex:        "TestDatabaseFails",
+		api.ReasonWebhook:      "TestWebhook",
+		api.ReasonCertificate:  "TestCertificateExpiry",
+	}
+	// The advice of these only says where to look, or to wait, or what the service manager does.
+	noRemedy := []api.Reason{
+		api.ReasonFrozen, api.ReasonNoLeader, api.ReasonBehind, api.ReasonIndexBehind, api.ReasonBridge,
+	}
+	sources := testSources(t)
+	for _, reason := range health.Reasons() {
+		here := slices.ContainsFunc(troubles(), func(tr trouble) bool { return tr.reason == reason })
+		test, named := elsewhere[reason]
+		switch {
+		case named && !strings.Contains(sources, "\nfunc "+test+"("):
+			t.Errorf("%s: there is no %s", reason, test)
+		case !here && !named && !slices.Contains(noRemedy, reason):
+			t.Errorf("no test follows the advice for %s: add a case to troubles", reason)
+		}
+	}
+}
+
+// testSources returns the text of all tests of the node and of the commands.
+func testSources(t *testing.T) string {
+	t.Helper()
+	var all strings.Builder
+	root := os.DirFS("../..")
+	for _, dir := range []string{"node", "cmd"} {
+		err := fs.WalkDir(root, dir, func(path string, _ fs.DirEntry, err error) error {
+			if err != nil || !strings.HasSuffix(path, "_test.go") {
+				return err
+			}
+			text, err := fs.ReadFile(root, path)
+			all.Write(text)
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return all.String()
+}
