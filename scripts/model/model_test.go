@@ -20,6 +20,7 @@ func TestModel(t *testing.T) {
 			false,
 			[]mutation{voteTwice, voteForOldCfg, changeTwoVoters, changeWithoutCfg},
 		},
+		{model{nodes: 3, voters: 3, terms: 3, height: 1, versions: 1}, false, []mutation{cutCommitted, cutInherited}},
 		{model{nodes: 3, voters: 1, terms: 2, height: 1, versions: 3}, false, []mutation{changeWithoutChain}},
 		{model{nodes: 4, voters: 3, terms: 1, height: 0, versions: 3}, false, []mutation{adoptAndCampaign}},
 		{

@@ -13,6 +13,8 @@ const (
 	syncBelowTake      mutation = "R7: a SYNC ends below the takeover"
 	keepOldTail        mutation = "R7: a SYNC keeps a longer tail"
 	countHolders       mutation = "R10: holding a block counts as an ack"
+	cutCommitted       mutation = "R13: a leader cuts a block that it has committed"
+	cutInherited       mutation = "R13: a leader cuts a block of its takeover"
 	changeTwoVoters    mutation = "R14: two voters change at once"
 	changeWithoutCfg   mutation = "R14: a change needs no majority with the configuration"
 	changeWithoutChain mutation = "R14: a change needs no majority with the committed blocks"
@@ -46,6 +48,7 @@ func (m *model) steps() []step {
 		{"%d syncs to term %d", terms, m.sync},
 		{"%[1]d accepts a block", 1, m.accept},
 		{"%[1]d commits", 1, m.commit},
+		{"%d cuts its chain to height %d and steps down", int(m.height), m.cut},
 		{"%d installs the voters %04b", 1 << m.nodes, m.install},
 		{"%d acknowledges the configuration of %d", m.nodes, m.heartbeat},
 		{"%d adopts the configuration with cterm and version %02o", 8 * terms, m.adopt},
@@ -187,6 +190,21 @@ func (m *model) commit(s *state, i, _ int) bool {
 	}
 	n.commit = height
 	s.recordCommit(n.chain.prefix(height))
+	return true
+}
+
+// cut is R13. A leader may cut at any time, which covers all nacks and the watchdog.
+func (m *model) cut(s *state, i, to int) bool {
+	n := &s.nodes[i]
+	height := uint8(to)
+	switch {
+	case n.role != leader, height >= n.chain.height(),
+		height < n.commit && m.mutation != cutCommitted,
+		height < s.terms[n.term].take && m.mutation != cutInherited:
+		return false
+	}
+	n.chain = n.chain.prefix(height)
+	n.volatile = volatile{}
 	return true
 }
 

@@ -11,8 +11,8 @@
 // time. Each step is atomic and durable. A node may campaign at any time, which covers all timeouts.
 //
 // The model checks safety only. A lost block shows as a fork, when its height is committed again. The model has no
-// clocks, leases, signatures or bootstrap, no SYNC by a certificate (R11), and no cuts after a nack or damage (R13,
-// R25). A winner always counts its own position, although R6 also allows a majority without it.
+// clocks, leases, signatures or bootstrap, no SYNC by a certificate (R11), and no damaged blocks (R25). A winner always
+// counts its own position, although R6 also allows a majority without it.
 package model
 
 import (
