@@ -112,3 +112,17 @@ func TestClientLearnsOfTheMissingLeader(t *testing.T) {
 		}
 	})
 }
+
+// One voter is down, so the nack of the other follower is not enough for a cut. The watchdog makes it (R13).
+func TestNondeterminismWithOneNodeDown(t *testing.T) {
+	mustHaveNoProblems(t, func(p *payer, _, _, _ *machine) {
+		p.installNondeterminism()
+		leader := p.leader()
+		p.halt(p.without(leader)[0])
+		err := p.send(leader, nondeterministic, time.Minute)
+		if !client.IsCode(err, api.CodeRejected) {
+			p.t.Fatalf("the transaction is not rejected: %v", err)
+		}
+		p.pay(leader, 1)
+	})
+}

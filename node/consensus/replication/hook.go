@@ -84,8 +84,8 @@ func (c *Chain) Position() core.Position {
 	}
 	r := c.durable
 	if c.leading && r.SyncedTerm == c.status.Term {
-		// A leader drops its own uncommitted blocks if too many followers refuse them, see stepNack.
-		r.Tip.Height = min(r.Tip.Height, max(c.takeoverBlock.Height, c.commit.Height))
+		// A leader drops its own uncommitted blocks if followers refuse them, see cutAndStepDown.
+		r.Tip.Height = min(r.Tip.Height, c.keptHeight())
 	}
 	// Such a cut may be in the queue already.
 	for _, w := range c.writes {

@@ -327,19 +327,30 @@ func (c *Chain) stepNack(m Message) {
 			return
 		}
 	}
-	if h <= max(c.takeoverBlock.Height, c.commit.Height) {
+	if h <= c.keptHeight() {
 		// The block is committed, or it came with the takeover and an earlier leader may have committed it.
 		c.alarm("block %d is inherited and cannot be dropped although a majority cannot reproduce it", h)
 		c.stepDown(reasonNacked)
 		return
 	}
-	// No commit rests on this node's copy of the block: this leader has proposed it, and has not committed it.
-	to := h - 1
+	c.cutAndStepDown(h-1, reasonNacked)
+}
+
+// keptHeight returns the height below which this leader may never cut its chain. It has committed the blocks up to
+// there, or they came with the takeover and an earlier leader may have committed them.
+func (c *Chain) keptHeight() block.Height { return max(c.takeoverBlock.Height, c.commit.Height) }
+
+// cutAndStepDown drops the blocks above a height, which must be at least keptHeight, and ends the leadership (R13).
+//
+// No commit rests on this node's copies of these blocks. This leader has proposed them, and only it counts the
+// acknowledgements of this term, so they are not committed in this term. A later leader may still find them on another
+// node and commit them, but it counts this node only after a new SYNC.
+func (c *Chain) cutAndStepDown(to block.Height, why string) {
 	c.write(Write{Cut: &to})
 	// Two different blocks must never have the same term and height, so a leader that has cut its chain proposes and
 	// commits no more in this term (R9). The step-down alone would take effect only at the end of the step.
 	c.leading = false
-	c.stepDown(reasonNacked)
+	c.stepDown(why)
 }
 
 const reasonNacked = "too many cannot reproduce this leader's block"
@@ -387,6 +398,12 @@ func (c *Chain) tickLeader() {
 	}
 	if len(c.writes) > 0 && c.now.SinceMax(c.writes[0].at) > limit {
 		stuck = "own disk does not answer"
+	}
+	// A follower has refused a block, and the voters that could outvote it are silent. If this leader kept its blocks,
+	// every later takeover would inherit them, and could neither commit nor drop them (R13).
+	if stuck == NoCommitInTime && len(c.nacks) > 0 && c.tip.Height > c.keptHeight() {
+		c.cutAndStepDown(c.keptHeight(), stuck)
+		return
 	}
 	if stuck != "" {
 		c.stepDown(stuck)
