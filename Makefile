@@ -168,7 +168,8 @@ bench-failover: ## the longest wait of any client in a fault, under load, compar
 bench-handover: ## time without service during a leadership transfer, compared with etcd
 bench-busy: ## leader changes beside four programs that never sleep
 bench-sync: ## fast sync: the time until an empty node is ready, compared with a plain copy
-bench-failover bench-handover bench-busy bench-sync: bench-build
+bench-backup: ## the cost of a backup and of a restore, at two lengths of the chain
+bench-failover bench-handover bench-busy bench-sync bench-backup: bench-build
 	bin/bench $(@:bench-%=%) --baton bin/baton $(BENCHFLAGS)
 
 bench-upgrade: build ## time without service at a switch of the application's version

@@ -49,6 +49,12 @@ func (s *Store) MissingEvents() (below block.Height, oldest *block.Events, err e
 	return below, oldest, err
 }
 
+// HistoryBase returns the lowest height from which on the store has all blocks and their events. It is at least 1.
+func (s *Store) HistoryBase() (block.Height, error) {
+	events, _, err := optional(s.db, "read events", metaEvents, decodeHeight)
+	return max(s.Base(), events, 1), err
+}
+
 // firstEvents returns the events at a position in a range of heights, nil if the range has none.
 func (s *Store) firstEvents(from, to block.Height, seek func(*pebble.Iterator) bool) (e *block.Events, err error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{

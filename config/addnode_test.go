@@ -195,7 +195,7 @@ func TestCopiesOfAConfigKeepItsSecrets(t *testing.T) {
 
 			n, err := baton.Open(like)
 			must(err)
-			bundle, err := n.Bundle(n.ProcessorKey, 1)
+			bundle, err := n.Bundle()
 			must(err)
 			template, err := baton.Template(&bundle)
 			must(err)

@@ -2,12 +2,12 @@ package config
 
 import (
 	"bytes"
-	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"filippo.io/age"
 
@@ -15,14 +15,15 @@ import (
 	"github.com/baton-ha/baton/node/settings"
 )
 
-// Backup is the backup section, for `baton backup`. The node itself does not use it.
+// Backup is the backup section, for `baton backup`.
 type Backup struct {
-	// To is an existing directory, or s3://BUCKET/PREFIX. All nodes of a chain may have the same one.
+	// To is an existing directory, or s3://BUCKET/PREFIX, the same for all processors. With it a processor prunes no
+	// block that is not saved there, unless its disk is low, and warns of a backup that has failed or is an hour old.
 	To string `json:"to"`
-	// Recipient is the public key for which archives are encrypted: age1..., as `baton key backup` prints it.
+	// Recipient is the public key for which backups are encrypted: age1..., as `baton key backup` prints it.
 	Recipient string `json:"recipient"`
-	// Keep is the number of this node's archives that are kept.
-	Keep int `json:"keep" unit:"archives"`
+	// Keep is the number of days of which one state stays. The 12 highest states stay too, and one of each of 24 hours.
+	Keep int `json:"keep" unit:"days"`
 }
 
 func (b *Backup) validate(p *settings.Problems) {
@@ -32,32 +33,49 @@ func (b *Backup) validate(p *settings.Problems) {
 	p.InRange("backup.keep", b.Keep, 1, 100_000)
 }
 
+// BackupKey is the content of a backup key file.
+type BackupKey struct {
+	Identity *age.X25519Identity
+	// Source is the hash of the content of the chain's genesis file.
+	Source block.Hash
+}
+
+// genesisComment begins the line of a backup key file with BackupKey.Source.
+const genesisComment = "# genesis file: "
+
 // NewBackupKey generates the content of a backup key file, which is an identity file of age, and its recipient.
-func NewBackupKey() (data []byte, recipient string) {
+func NewBackupKey(source block.Hash) (data []byte, recipient string) {
 	key, err := age.GenerateX25519Identity()
 	invariant(err == nil, "backup key: %v", err)
-	return fmt.Appendf(nil, "# recipient: %s\n%s\n", key.Recipient(), key), key.Recipient().String()
+	recipient = key.Recipient().String()
+	return fmt.Appendf(nil, "%s%s\n# recipient: %s\n%s\n", genesisComment, source, recipient, key), recipient
 }
 
 // LoadBackupKey is [Program.LoadKey] for a file of [NewBackupKey].
-func (p Program) LoadBackupKey(path string) ([]age.Identity, error) {
+func (p Program) LoadBackupKey(path string) (BackupKey, error) {
 	return readKey(p.secrets(path), path, decodeBackupKey)
 }
 
-func decodeBackupKey(data []byte) ([]age.Identity, error) {
-	keys, err := age.ParseIdentities(bytes.NewReader(data))
-	if err != nil {
-		return nil, errors.New("not a file of `key backup`") // err may quote the file
+func decodeBackupKey(data []byte) (key BackupKey, err error) {
+	if identities, err := age.ParseIdentities(bytes.NewReader(data)); err == nil { // err may quote the file
+		key.Identity, _ = identities[0].(*age.X25519Identity)
 	}
-	return keys, nil
+	_, rest, _ := strings.Cut(string(data), genesisComment)
+	line, _, _ := strings.Cut(rest, "\n")
+	if key.Source, err = block.ParseHash(strings.TrimSpace(line)); err != nil || key.Identity == nil {
+		return key, errors.New("not a whole file of `key backup`")
+	}
+	return key, nil
 }
 
 // Bundle has the files from which [Program.Restore] writes new processors. Its secrets are not encrypted, because the
 // passphrase may be lost with the machine. It has no node key and no gossip key.
 type Bundle struct {
-	Config    json.RawMessage `json:"config"`
-	Genesis   []byte          `json:"genesis"`
-	Processor []byte          `json:"processor"` // the key file
+	Config json.RawMessage `json:"config"`
+	// Genesis is the genesis file, and Processor the file of the processor key. A backup has both in its manifest,
+	// where they are verified.
+	Genesis   []byte `json:"-"`
+	Processor []byte `json:"-"`
 	// Files has the other files that the config names, by their path in a restored directory.
 	Files map[string][]byte `json:"files"`
 	// Private is true if other users could not read the config file.
@@ -66,11 +84,9 @@ type Bundle struct {
 	Notes []string `json:"notes"`
 }
 
-// Bundle reads the files of a processor. key is the processor key that signs from the height from on.
-func (n *Node) Bundle(key ed25519.PrivateKey, from block.Height) (b Bundle, err error) {
+// Bundle reads the files of a processor, without its processor key.
+func (n *Node) Bundle() (b Bundle, err error) {
 	c := *n.Config
-	// A key file with a first height never begins a chain (PROTOCOL R26).
-	b = Bundle{Processor: EncodeProcessorKey(key, max(from, 1))}
 	if b.Genesis, err = readBounded(c.Paths().Genesis, maxGenesisBytes); err != nil {
 		return b, err
 	}

@@ -52,7 +52,7 @@ type Config struct {
 	Scrub settings.Scrub `json:"scrub"`
 	// Sync configures how the node fetches data from others and serves it.
 	Sync settings.Sync `json:"sync"`
-	// ObjectStore is the store for the s3:// URLs of exports and backups. It has the S3 API, and missing values come
+	// ObjectStore is the store for the s3:// URLs of backups. It has the S3 API, and missing values come
 	// from the standard AWS environment. The node itself does not use it.
 	ObjectStore ObjectStore `json:"object_store" reload:"yes"`
 	// Backup configures `baton backup`.
@@ -249,7 +249,7 @@ func DefaultConfig() Config {
 		Retention: s.Retention,
 		Scrub:     s.Scrub,
 		Sync:      s.Sync,
-		Backup:    Backup{Keep: 12},
+		Backup:    Backup{Keep: 30},
 		Bridges:   []Bridge{},
 		Index:     Index{Webhooks: []Webhook{}},
 	}

@@ -45,7 +45,7 @@ func restoreOne(t *testing.T, like, host string) (string, []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bundle, err := (&Node{Config: c}).Bundle(NewKey(), 1)
+	bundle, err := (&Node{Config: c}).Bundle()
 	if err != nil {
 		t.Fatal(err)
 	}

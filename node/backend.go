@@ -163,6 +163,7 @@ func (n *Node) selfStatus() api.NodeReport {
 	if s.Height > 0 {
 		r.Base = max(s.Base, n.base.OldEvents.Reached(), 1)
 	}
+	r.Backup = n.backups.Newest()
 	r.FreeBytes = n.health.FreeBytes()
 	r.LeadsLast = n.cfg.LeadLast
 	if r.Speed, r.YieldedMs = n.speed.Report(); n.health.Impaired() {

@@ -19,7 +19,8 @@ type examination Node
 func (x *examination) Examine(now time.Time) []api.Problem {
 	n := (*Node)(x)
 	f := n.facts()
-	problems := slices.Concat(n.examiner.Examine(f, now), n.health.Problems(), n.clocks.Problems())
+	problems := slices.Concat(n.examiner.Examine(f, now), n.health.Problems(), n.clocks.Problems(),
+		n.backups.Problems(now))
 	// An empty node has only block 0. The key of that block says nothing about the key that the cluster uses now.
 	if err := n.rotation.Check(); err != nil && f.Cluster.ConfigVersion > 0 {
 		problems = append(problems, health.NewProblem(api.ReasonProcessorKey, "%v", err))

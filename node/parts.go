@@ -36,6 +36,10 @@ func (n *Node) makeParts() (err error) {
 	if n.agent, err = recovery.NewAgent(cfg.recovery(n.ex, n.keys), n.store, n); err != nil {
 		return err
 	}
+	n.backups = cluster.NewBackups(cluster.BackupsConfig{
+		ID: cfg.ID, StateDir: cfg.StateDir, Disk: cfg.Machine.Disk, Store: n.store, Monitor: b.Monitor,
+	})
+	n.backups.Expect(cfg.BackedUp)
 	if err := n.makeEngine(); err != nil {
 		return b.DirError(err)
 	}
@@ -91,6 +95,7 @@ func (n *Node) makeEngine() error {
 	cfg.Loop = &n.loop
 	cfg.Clock = (*nodeClock)(n)
 	cfg.Disk = (*nodeDisk)(n)
+	cfg.Backups = n.backups
 	cfg.Speed = &n.speed
 	restored, err := n.restoreOrRepair(cfg)
 	if err != nil {

@@ -101,6 +101,8 @@ type NodeReport struct {
 	Base block.Height `json:"base,omitempty"`
 	// RetainsFrom is the lowest height that the node's retention keeps.
 	RetainsFrom block.Height `json:"retains_from,omitempty"`
+	// Backup is the newest backup that the node knows of.
+	Backup Backup `json:"backup,omitzero"`
 	// Speed is zero while the node should not lead for another reason.
 	Speed Speed `json:"speed,omitzero"`
 	// YieldedMs is how long ago the node gave up the leadership because it was slow, 0 for never.

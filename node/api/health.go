@@ -47,6 +47,7 @@ const (
 	ReasonIndexBehind    Reason = "index_behind"
 	ReasonWebhook        Reason = "webhook"
 	ReasonBridge         Reason = "bridge"
+	ReasonBackup         Reason = "backup"
 	ReasonCertificate    Reason = "certificate"
 )
 

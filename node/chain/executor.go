@@ -37,6 +37,7 @@ type Executor struct {
 	verified         *verifiedSet
 	signatures       *block.Verifier
 	timekeeper       ed25519.PrivateKey         // see Timekeeper
+	genesisRoot      block.Hash                 // see AssumeGenesis
 	genesisBlockHash atomic.Pointer[block.Hash] // nil until it is known
 	genesisMu        sync.Mutex                 // held while block 0 is built to compute its hash
 }
@@ -175,9 +176,14 @@ func (e *Executor) genesisHash() (block.Hash, error) {
 
 // Genesis returns block 0 and the state after it. Both are a pure function of the genesis and the App. The state and
 // all states after it read their stored nodes from store, and have the options. It returns [ErrNoCode], or an error of
-// the App.
+// the App. After [Executor.AssumeGenesis] it calls no App, and the state is an adopted one.
 func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*block.Block, *State, error) {
 	g := e.genesis
+	if !e.genesisRoot.IsZero() {
+		b := g.block(e.genesisRoot)
+		st, err := e.AdoptGenesis(b)
+		return b, st, err
+	}
 	if e.codeFor(g.ChainVersion) == nil {
 		return nil, nil, fmt.Errorf("%w: the chain begins with %q", ErrNoCode, g.ChainVersion)
 	}
@@ -220,12 +226,21 @@ func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*bloc
 	if p.dueMs, err = readNextDue(tree); err != nil {
 		return nil, nil, err
 	}
-	b := block.New(block.Header{
-		ChainID: g.ChainID, TimeMs: timeMs, ChainVersion: g.ChainVersion, StateRoot: block.Hash(tree.Root()),
-	}, nil)
+	b := g.block(block.Hash(tree.Root()))
 	e.SetGenesisHash(b.Hash())
 	return b, &State{blockHash: b.Hash(), timeMs: timeMs, tree: tree, params: p}, nil
 }
+
+// block returns block 0 for the root of its state.
+func (g *Genesis) block(root block.Hash) *block.Block {
+	return block.New(block.Header{
+		ChainID: g.ChainID, TimeMs: g.Created.UnixMilli(), ChainVersion: g.ChainVersion, StateRoot: root,
+	}, nil)
+}
+
+// AssumeGenesis gives the executor the state root of block 0, so that it needs no App for that block: the App's Genesis
+// may have changed since the chain began. A zero root has no effect. Call it before any other method.
+func (e *Executor) AssumeGenesis(root block.Hash) { e.genesisRoot = root }
 
 // AdoptGenesis takes block 0 from another node, for a program without the code that makes it. It returns a state that
 // stands for the one after block 0 until the node has a later one: no block can be executed on it, and the App's
@@ -233,11 +248,7 @@ func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*bloc
 // seen without the code.
 func (e *Executor) AdoptGenesis(b *block.Block) (*State, error) {
 	g, h := e.genesis, b.Header
-	want := block.Header{
-		ChainID: g.ChainID, TimeMs: g.Created.UnixMilli(), ChainVersion: g.ChainVersion,
-		StateRoot: h.StateRoot,
-	}
-	if b.Hash() != block.New(want, nil).Hash() {
+	if b.Hash() != g.block(h.StateRoot).Hash() {
 		return nil, fmt.Errorf("%w: block 0 of the other nodes was made of another genesis.json", ErrBadGenesis)
 	}
 	tree, err := merkle.Empty(nil).Update(genesisChanges(g))
@@ -249,12 +260,18 @@ func (e *Executor) AdoptGenesis(b *block.Block) (*State, error) {
 		return nil, fmt.Errorf("genesis state: %w", err)
 	}
 	e.SetGenesisHash(b.Hash())
-	return &State{blockHash: b.Hash(), timeMs: h.TimeMs, tree: tree, params: p}, nil
+	return &State{blockHash: b.Hash(), timeMs: h.TimeMs, tree: tree, params: p, adopted: true}, nil
 }
 
-// Observes reports whether this executor has only code for versions that the chain has not had up to a state (PROTOCOL
-// U4).
+// CanExecute reports whether this executor can execute the block after a state.
+func (e *Executor) CanExecute(s *State) bool { return e.HasCode(s.ChainVersion()) && !s.adopted }
+
+// Observes reports whether this executor has to wait for a later state (PROTOCOL U4): it has only code for versions
+// that the chain has not had up to this one, or the state is an adopted one.
 func (e *Executor) Observes(s *State) bool {
+	if s.adopted {
+		return true
+	}
 	return !e.HasCode(s.ChainVersion()) && !slices.ContainsFunc(s.params.earlier, func(v VersionRange) bool {
 		return e.HasCode(v.Version)
 	})
@@ -338,6 +355,9 @@ func (e *Executor) start(parent *State, timeMs int64) (*execution, error) {
 	c := e.codeFor(parent.params.chainVersion)
 	if c == nil {
 		return nil, fmt.Errorf("%w: %q", ErrNoCode, parent.params.chainVersion)
+	}
+	if parent.adopted {
+		return nil, fmt.Errorf("%w: with sync.genesis_root a node has no state of block 0", ErrNoCode)
 	}
 	modules, err := e.activeModules(parent)
 	if err != nil {

@@ -119,7 +119,11 @@ type State struct {
 	params    *params
 	events    *block.Events
 	writeSet  []byte // of the block; nil for a loaded state
+	adopted   bool
 }
+
+// Adopted reports whether the state only stands for the one after block 0, see [Executor.AdoptGenesis].
+func (s *State) Adopted() bool { return s.adopted }
 
 // LoadState loads the state after a block from its root hash and the id of its root node. It returns an error of the
 // store or [ErrBadState].

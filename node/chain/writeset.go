@@ -75,7 +75,7 @@ type resultStore interface {
 // calls no App (PROTOCOL A1). Only if the result is missing or damaged it executes the block, as [Executor.Apply] does,
 // and reports that. The errors are those of Apply.
 func (e *Executor) Restore(parent *State, b *block.Block, store resultStore) (next *State, executed bool, err error) {
-	if !e.HasCode(parent.ChainVersion()) { // PROTOCOL U3, U4
+	if !e.CanExecute(parent) { // PROTOCOL U3, U4
 		return nil, false, fmt.Errorf("restore block %d: %w: %q", b.Header.Height, ErrNoCode, parent.ChainVersion())
 	}
 	if r, err := store.Result(b.Header.Height); err == nil {

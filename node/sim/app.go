@@ -7,8 +7,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// app is the application of all simulated chains: payments, and notes that make transactions and the state large. All
-// its versions do the same.
+// app is the application of all simulated chains: payments, notes that make transactions and the state large, and
+// marks that emit an event. All its versions do the same.
 type app struct {
 	chain.Handlers
 	version string
@@ -29,6 +29,7 @@ const entryBytes = 1000
 func newApp(version string) app {
 	return app{version: version, Handlers: chain.Handlers{
 		chain.Transfers(),
+		chain.On("mark", func(ctx *chain.Context, _ struct{}) error { return ctx.Emit("marked", nil) }),
 		chain.On("note", func(ctx *chain.Context, n note) error {
 			for i, part := range slices.Collect(slices.Chunk([]byte(n.Text), entryBytes)) {
 				if err := ctx.Set(fmt.Appendf(nil, "note %d/%d", ctx.Height(), i), part); err != nil {

@@ -140,6 +140,7 @@ var recoveryKinds = []faultKind{
 	{"recover", []int{30}, 0, 3 * time.Second, (*cluster).loseMachines},
 	{"recover-beside-old", []int{10}, 0, time.Second, (*cluster).recoverBesideOld},
 	{"recover-needlessly", []int{5}, 0, time.Second, (*cluster).recoverNeedlessly},
+	{"restore-all", []int{15}, 0, 300 * time.Millisecond, (*cluster).restoreAll},
 	{restoredTwo, []int{15}, 0, 3 * time.Second, (*cluster).restoreTwo},
 	{"returned-member", []int{10}, 0, 5 * time.Second, (*cluster).returnWithDir},
 }

@@ -31,9 +31,9 @@ type machine struct {
 	history *judge.History // of the cluster that its next process belongs to
 	// otherHistory is set while its directory has blocks that the cluster lacks.
 	otherHistory atomic.Bool
-	snapshots    []snapshot // the oldest first
-	backups      []backup   // the oldest first
-	stolen       bool       // it is the thief's: its node may end with any error
+	snapshots    []snapshot    // the oldest first
+	backups      []machineCopy // the oldest first
+	stolen       bool          // it is the thief's: its node may end with any error
 
 	mu       sync.Mutex
 	apps     []chain.App // the code versions of its program, the newest first
@@ -68,6 +68,7 @@ type process struct {
 	disk    *simulated.Disk
 	clock   *simulated.Clock
 	trace   *bytes.Buffer
+	ctx     context.Context // ends when the process is stopped or killed
 	cancel  context.CancelFunc
 	ended   chan struct{}                    // closed when Run has returned
 	err     error                            // of Run
@@ -89,6 +90,7 @@ func (m *machine) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	m.starts++
 	p := m.newProcess()
+	p.ctx = ctx
 	p.cancel = cancel
 	m.run = p
 	m.traces[m.history] = append(m.traces[m.history], p.trace)

@@ -41,8 +41,8 @@ var (
 	}
 )
 
-// backup is a stale copy of all files of a machine.
-type backup struct {
+// machineCopy is a stale copy of all files of a machine.
+type machineCopy struct {
 	snapshot
 	files node.Config
 }
@@ -53,7 +53,7 @@ func (c *cluster) takeBackups() {
 		if m.height() > 0 {
 			m.mu.Lock()
 			s := snapshot{c.now(), c.history, m.disk.Backup(dataDir), m.disk.Backup(stateDir)}
-			m.backups = append(m.backups, backup{s, *m.config})
+			m.backups = append(m.backups, machineCopy{s, *m.config})
 			m.mu.Unlock()
 		}
 	}

@@ -37,6 +37,7 @@ type disaster struct {
 	fates    map[*machine]fate
 	copies   map[*machine]*simulated.Backup
 	archives map[*machine]*bytes.Buffer
+	origin   *recovery.Origin // of a restore
 	// newFiles are those that a machine gets if the recovery does not invite it.
 	newFiles map[*machine]node.Config
 	attempts []*judge.History // of the clusters that this recovery has formed

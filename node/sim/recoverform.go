@@ -125,6 +125,9 @@ func (d *disaster) startInterrupted(m *machine, members []*machine) (f *recovery
 	var force recovery.Force
 	run := func() {
 		o := recovery.Options{Lost: d.idsBut(members), Force: force}
+		if d.origin != nil && len(d.attempts) == 1 && m.show().Cluster.IsZero() { // else it is an ordinary recovery
+			o.Origin = d.origin
+		}
 		for _, owner := range d.machines {
 			if file := d.archives[owner]; file != nil {
 				o.Sources = append(o.Sources, recovery.Source{Name: owner.id, Archive: bytes.NewReader(file.Bytes())})

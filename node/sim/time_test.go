@@ -14,13 +14,18 @@ var timeFaults = []struct{ kind, rule, broken string }{
 }
 
 // violationsOf runs a plan with one fault at the leader, and with some rules switched off.
-func violationsOf(t *testing.T, kind string, breaks ...string) (text string) {
+func violationsOf(t *testing.T, kind string, breaks ...string) string {
+	t.Helper()
+	return violationsOfPlan(t, &Plan{
+		Nodes: 3, Rate: 10, For: 3 * time.Second,
+		Faults: []Fault{{ID: 1, At: 2 * time.Second, Kind: kind, On: atLeader, For: 3 * time.Second, Force: 0.5}},
+	}, breaks...)
+}
+
+func violationsOfPlan(t *testing.T, plan *Plan, breaks ...string) (text string) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		r, err := Run(Options{Seed: 1, Break: breaks, Plan: &Plan{
-			Nodes: 3, Rate: 10, For: 3 * time.Second,
-			Faults: []Fault{{ID: 1, At: 2 * time.Second, Kind: kind, On: atLeader, For: 3 * time.Second, Force: 0.5}},
-		}})
+		r, err := Run(Options{Seed: 1, Break: breaks, Plan: plan})
 		if err != nil {
 			t.Fatal(err)
 		}

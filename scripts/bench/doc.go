@@ -46,5 +46,8 @@
 // `bench sync` creates many accounts, and then starts one node with an empty data directory. It reports the time until
 // that node is ready, beside a plain copy of as many bytes as the state has.
 //
+// `bench backup` creates many accounts, and backs the cluster up at two lengths of the chain. It reports the CPU time and
+// the bytes of a run, the CPU time of `baton restore`, and the latency of payments with and without a run.
+//
 // With --before, a second baton binary is measured in the same rounds. This shows whether a change is an improvement.
 package main

@@ -44,6 +44,8 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 			return runHandover(ctx, bed, args[1:])
 		case "sync":
 			return runSync(ctx, bed, args[1:])
+		case "backup":
+			return runBackup(ctx, bed, args[1:])
 		case peerRaft:
 			return runPeer(ctx, baseline.Run, args[1:])
 		case peerComet:

@@ -112,9 +112,9 @@ groups:
           summary: "{{ $labels.instance }} has lost log lines"
           description: "The reader of its log is too slow, or has ended."
       - alert: BatonBackupOld
-        expr: time() - max by (job) (baton_backup_timestamp_seconds) > 13 * 3600
-        for: 30m
+        expr: time() - max by (job) (baton_backup_timestamp_seconds) > 3600
+        for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has no good backup of the last 13 hours"
+          summary: "{{ $labels.job }} has no good backup of the last hour"
           description: "Read `journalctl -u baton-backup`, or set up backups: see BACKUP.md."

@@ -1,297 +1,229 @@
 package command
 
 import (
-	"bytes"
-	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
-	"path/filepath"
-	"time"
+	"strings"
 
-	"github.com/prometheus/client_golang/prometheus"
+	"filippo.io/age"
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/cmd/cli/internal/backup"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/admin/backup"
 	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/node/settings"
-	"github.com/baton-ha/baton/raftify/wait"
 )
 
-func newKeyBackupCmd() *cobra.Command {
-	var out string
+func newKeyBackupCmd(p *Program) *cobra.Command {
+	var genesis, out string
 	cmd := &cobra.Command{
-		Use: "backup --out FILE", Short: "Create the key that opens backups", Args: cobra.NoArgs,
+		Use: "backup --genesis FILE --out FILE", Short: "Create the key that opens backups", Args: cobra.NoArgs,
 		Long: "backup writes a new identity file of age, and prints its public key: the value for\n" +
-			"backup.recipient. No node needs the file. Without it no backup can be restored.",
-		Example: "  baton key backup --out backup.key",
+			"backup.recipient. The file also has a hash of the genesis file, by which a restore tells the\n" +
+			"chain's backups from forged ones. No node needs the file. Without it no backup can be restored.",
+		Example: "  baton key backup --genesis cluster/genesis.json --out backup.key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			data, recipient := config.NewBackupKey()
+			g, err := p.LoadGenesis(genesis)
+			if err != nil {
+				return err
+			}
+			source, err := p.genesisSource(g)
+			if err != nil {
+				return err
+			}
+			data, recipient := config.NewBackupKey(source)
 			if err := createSecret(out, data); err != nil {
 				return err
 			}
 			return output.Text(cmd, "%s\n", recipient)
 		},
 	}
+	flagset.RequireString(cmd, &genesis, "genesis", "genesis.json of the chain (required)")
 	flagset.RequireString(cmd, &out, "out", "file to write (required)")
 	return cmd
 }
 
-func newBackupCmd(p *Program) *cobra.Command {
-	var job backupJob
-	cmd := &cobra.Command{
-		Use: "backup", Short: "Write one archive from which a lost cluster can be restored", Args: cobra.NoArgs,
-		Long: "backup writes an archive of a running processor to backup.to, a directory or s3://BUCKET/PREFIX.\n" +
-			"It has the genesis file, the config, the members and revocations, the keys that processors share,\n" +
-			"and the chain. It has no node key and no gossip key. All of it is encrypted for backup.recipient.\n" +
-			"The chain starts at a stored state if it is pruned, or if this program lacks an old version.\n\n" +
-			"The node must have a leader. When the archive has been read back, backup removes this node's\n" +
-			"archives beyond backup.keep. Those of other nodes, and those from before a recovery, stay.\n" +
-			"baton-backup.timer runs the command every six hours. " + bucketHelp,
-		Example: "  baton backup",
-		RunE:    func(cmd *cobra.Command, _ []string) error { return job.run(cmd) },
+// genesisSource returns the hash by which backups name their chain.
+func (p *Program) genesisSource(g *chain.Genesis) (block.Hash, error) {
+	executor, err := chain.New(g, p.Apps...)
+	if err != nil {
+		return block.Hash{}, err
 	}
-	job.admin.add(cmd, p)
-	job.bucket.add(cmd, p)
-	cmd.Flags().BoolVar(&job.state, "state", false, "start at the newest state, if an old block cannot be reproduced")
-	cmd.AddCommand(newBackupVerifyCmd(p))
+	return executor.GenesisSource(), nil
+}
+
+// openPlace opens a directory or an s3:// URL. c is the config whose backup.to that is, or else nil.
+func (p *Program) openPlace(location string, c *config.Config) (backup.Place, error) {
+	if !settings.IsBucketURL(location) {
+		if c != nil {
+			location = c.Resolve(location)
+		}
+		return backup.Dir(location), nil
+	}
+	stores := modulesWith[ObjectStore](p)
+	if len(stores) == 0 {
+		return nil, operator.MissingModule(location, "s3")
+	}
+	store, err := config.ObjectStoreOptions(c, os.Getenv)
+	if err != nil {
+		return nil, err
+	}
+	return stores[0].OpenBucket(location, store)
+}
+
+func newBackupCmd(p *Program) *cobra.Command {
+	var node backupNode
+	var job backup.Job
+	cmd := &cobra.Command{
+		Use: "backup", Short: "Save the state and the new blocks, for the loss of all machines", Args: cobra.NoArgs,
+		Long: "backup saves the new blocks and one whole state of a running processor to backup.to, a directory\n" +
+			"or s3://BUCKET/PREFIX. The state comes with the genesis file, the config, the members and the keys\n" +
+			"that processors share, but with no node key and no gossip key. All of that is encrypted for\n" +
+			"backup.recipient. The node must have a leader.\n\n" +
+			"The 12 highest states stay, and one of each of the last 24 hours and backup.keep days. Blocks\n" +
+			"always stay, and so does everything from before a recovery.\n\n" +
+			"baton-backup.timer runs `backup --scheduled` on all nodes every five minutes. Then only the leader\n" +
+			"saves a state, and a large one less often, so that backups take at most a tenth of a core.",
+		Example: "  baton backup",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := node.prepare(&job); err != nil {
+				return backup.Fail(cmd.Context(), &node, err)
+			}
+			to := strings.TrimSuffix(node.config.Backup.To, "/")
+			res, err := job.Run(cmd.Context())
+			if err != nil {
+				return fmt.Errorf("backup to %s: %w", to, err)
+			}
+			p.warn(cmd, res.Warnings)
+			return output.Result(cmd, node.asJSON, res, "%s%s", backupText(to, &res),
+				output.Lines("removed ", res.Removed))
+		},
+	}
+	node.add(cmd, p)
+	cmd.Flags().BoolVar(&job.Scheduled, "scheduled", false, "save a state only on the leader, and only if one is due")
+	cmd.Flags().BoolVar(&job.Recheck, "recheck", false, "look for all blocks in backup.to, and save the missing ones")
+	cmd.AddCommand(newBackupVerifyCmd(p), newBackupBlocksCmd(p))
 	return cmd
 }
 
-// errNotCurrent is returned when a backup of the node may lack something that its cluster had at the start.
-var errNotCurrent = errors.New("the node is not up to date")
-
-// backupJob is one run of `backup`.
-type backupJob struct {
-	admin  adminFlags
-	bucket bucketFlags
-	files  *config.Node
-	node   recovery.Config
-	store  archive.Objects
-	state  bool
-
-	start   time.Time
-	height  block.Height // greatest final height of the members at the start
-	version uint64       // of the leader's configuration at the start; 0 until the leader has answered
+func backupText(to string, res *backup.Result) string {
+	switch {
+	case res.State != "":
+		return fmt.Sprintf("backed up to %s/%s: %v\n", to, res.State, res.Newest)
+	case res.Blocks > 0:
+		return fmt.Sprintf("backed up to %s/%s: %d blocks\n", to, res.Prefix, res.Blocks)
+	}
+	return "nothing is due on this node\n"
 }
 
-// backupResult is the JSON output of `backup`.
-type backupResult struct {
-	Archive string       `json:"archive"`
-	From    block.Height `json:"from"`
-	To      block.Height `json:"to"`
-	Removed []string     `json:"removed"`
+// warn prints warnings to stderr.
+func (p *Program) warn(cmd *cobra.Command, warnings []string) {
+	cmd.PrintErr(output.Lines(fmt.Sprintf("%s: warning: ", p.Program), warnings))
 }
 
-func (j *backupJob) run(cmd *cobra.Command) (err error) {
-	ctx, p := cmd.Context(), j.admin.program
-	if j.files, j.node, err = p.openRecovery(j.admin.ConfigFile); err != nil {
+// backupNode is the running node of a config file as a [backup.Node].
+type backupNode struct {
+	adminFlags
+	config *config.Config
+}
+
+// prepare completes a job with the settings of the node.
+func (n *backupNode) prepare(job *backup.Job) (err error) {
+	p := n.program
+	if n.config, err = p.Load(n.ConfigFile); err != nil {
 		return err
 	}
-	c := j.files.Config
-	switch {
-	case c.Replica():
-		return fmt.Errorf("%s is a replica and has no processor key: back up a processor", c.ID)
-	case c.Backup.To == "" || c.Backup.Recipient == "":
-		return fmt.Errorf("%s must have backup.to and backup.recipient: see BACKUP.md", j.admin.ConfigFile)
-	case settings.IsBucketURL(c.Backup.To):
-		if j.store, err = j.bucket.open(cmd, c.Backup.To, j.admin.ConfigFile); err != nil {
-			return err
-		}
-	default:
-		j.store = backup.Dir(c.Resolve(c.Backup.To))
+	section := n.config.Backup
+	if section.To == "" || section.Recipient == "" {
+		return fmt.Errorf("%s must have backup.to and backup.recipient: see BACKUP.md", n.ConfigFile)
 	}
-	res, err := j.writeWhenCurrent(ctx)
-	if err != nil {
-		return fmt.Errorf("no backup to %s: %w", c.Backup.To, err)
-	}
-	res.Removed, err = backup.Prune(ctx, j.store, res.Archive, c.Backup.Keep)
-	if err := errors.Join(err, recordBackup(c, j.start)); err != nil {
-		return fmt.Errorf("%s is written, but: %w", res.Archive, err)
-	}
-	return output.Result(cmd, j.admin.asJSON, res, "backed up blocks %d to %d of %s to %s/%s\n%s", res.From, res.To,
-		j.node.ChainID, c.Backup.To, res.Archive, output.Lines("removed ", res.Removed))
-}
-
-// writeWhenCurrent waits until the node has caught up, and writes an archive. The archive starts at block 1,
-// or else at the oldest stored state, or else at the newest one: only its blocks have receipts after a restore.
-func (j *backupJob) writeWhenCurrent(ctx context.Context) (backupResult, error) {
-	j.start = time.Now()
-	ranges := []archive.Range{{}, {State: true, From: 1}, {State: true}}
-	if j.state {
-		ranges = ranges[2:]
-	} else if !j.node.Executor.HasCode(j.files.Genesis.ChainVersion) {
-		ranges = ranges[1:]
-	}
-	for {
-		res, err := j.write(ctx, ranges[0])
-		switch {
-		case len(ranges) > 1 && (errors.Is(err, blockstore.ErrPruned) || errors.Is(err, chain.ErrNoCode)),
-			ranges[0].From > 0 && err != nil && !errors.Is(err, errNotCurrent): // the pruning may overtake that export
-			ranges = ranges[1:]
-		case !errors.Is(err, errNotCurrent) || time.Since(j.start) > j.admin.Timeout ||
-			!wait.Sleep(ctx, operator.PollInterval):
-			return res, err
-		}
-	}
-}
-
-// askCluster sets height and version, once.
-func (j *backupJob) askCluster(ctx context.Context) error {
-	if j.version > 0 {
-		return nil
-	}
-	view, err := j.admin.ClusterStatus(ctx)
+	g, err := p.LoadGenesis(n.config.Paths().Genesis)
 	if err != nil {
 		return err
 	}
-	for _, m := range view.Members {
-		if j.height = max(j.height, m.Height); m.ID == view.Leader && m.Alive {
-			j.version = m.ConfigVersion
-		}
+	job.Node = n
+	job.KeepDays = section.Keep
+	if job.Recipient, err = age.ParseX25519Recipient(section.Recipient); err != nil {
+		return err
 	}
-	switch {
-	case j.version == 0:
-		return fmt.Errorf("%w: it has no leader; `block export` saves its blocks without one", errNotCurrent)
-	case j.height == 0:
-		return errors.New("the chain has no block yet")
+	if job.Source, err = p.genesisSource(g); err != nil {
+		return err
 	}
-	return nil
+	job.Place, err = p.openPlace(section.To, n.config)
+	return err
 }
 
-// write stores one archive, or returns errNotCurrent.
-func (j *backupJob) write(ctx context.Context, r archive.Range) (res backupResult, err error) {
-	if err := j.askCluster(ctx); err != nil {
-		return res, err
-	}
-	body, err := openRunning(j.node.DataDir)(ctx, r)
-	if errors.Is(err, archive.ErrNothing) {
-		return res, fmt.Errorf("%w: %w", errNotCurrent, err)
-	} else if err != nil {
-		return res, err
-	}
-	defer body.Close() //nolint:errcheck // only read from
-	var consumed bytes.Buffer
-	export, err := archive.NewReader(io.TeeReader(body, &consumed))
-	if err != nil {
-		return res, err
-	}
-	defer export.Close()
-	head := export.Header()
-	m, err := j.manifest(ctx, head.To)
-	if err != nil {
-		return res, err
-	}
-	res = backupResult{Archive: m.Name(head.From, head.To), From: head.From, To: head.To}
-	from, to := io.Pipe()
-	stored := make(chan error)
-	go func() {
-		err := backup.Put(ctx, j.store, res.Archive, from)
-		from.CloseWithError(err)
-		stored <- err
-	}()
-	err = j.encrypt(to, m, export, &consumed)
-	to.CloseWithError(err)
-	return res, cmp.Or(err, <-stored)
+func (n *backupNode) BackupStatus(ctx context.Context) (s api.BackupStatus, err error) {
+	err = n.Call(ctx, http.MethodGet, "/backup", nil, &s)
+	return s, err
 }
 
-// manifest returns the manifest for an export that ends at a height, or errNotCurrent.
-func (j *backupJob) manifest(ctx context.Context, height block.Height) (m *backup.Manifest, err error) {
-	if height < j.height {
-		return nil, fmt.Errorf("%w: it has block %d of %d", errNotCurrent, height, j.height)
-	}
-	var keys api.Keys
-	if err := j.admin.Call(ctx, http.MethodGet, "/keys", nil, &keys); err != nil {
+func (n *backupNode) RecordBackup(ctx context.Context, r api.BackupRecord) error {
+	return n.Call(ctx, http.MethodPost, "/backup", r, &struct{}{})
+}
+
+func (n *backupNode) ExportState(ctx context.Context, w io.Writer) error {
+	return n.download(ctx, w, "/backup/state")
+}
+
+func (n *backupNode) ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error {
+	return n.download(ctx, w, fmt.Sprintf("/history?from=%d&to=%d", blocks.From, blocks.To))
+}
+
+func (n *backupNode) download(ctx context.Context, w io.Writer, path string) error {
+	return admin.Ask(ctx, n.config.ID, n.config.Paths().DataDir, http.MethodGet, path, nil, func(r io.Reader) error {
+		_, err := io.Copy(w, r)
+		return err
+	})
+}
+
+// Manifest reads the files of the node again, because the node may have got a processor key since the start of the run.
+func (n *backupNode) Manifest(ctx context.Context) (*backup.Manifest, error) {
+	files, cfg, err := n.program.openRecovery(n.ConfigFile)
+	if err != nil {
 		return nil, err
 	}
-	signers := j.node.Signers
-	signers.Rotations = keys.Rotations()
-	signer, _ := signers.Find(signers.At(height))
-	// The node may have added a key since the start.
-	if j.node.Keys, err = keyring.Open(operator.NodeConfig(j.files).KeyRing()); err != nil {
+	origin, errOrigin := recovery.AskOrigin(ctx, cfg)
+	bundle, errBundle := files.Bundle()
+	if err := errors.Join(errOrigin, errBundle); err != nil {
 		return nil, err
 	}
-	key := j.node.Keys.Key(signer.PublicKey)
-	if key == nil {
-		return nil, fmt.Errorf("%w: it lacks the processor key %s", errNotCurrent, signer.PublicKey)
-	}
-	m = &backup.Manifest{Time: j.start, Node: j.node.ID}
-	if m.Origin, err = recovery.AskOrigin(ctx, j.node); err != nil {
-		return nil, err
-	}
-	if m.Origin.Members.Version.Ver < j.version {
-		return nil, fmt.Errorf("%w: it has an old list of the members", errNotCurrent)
-	}
-	m.Bundle, err = j.files.Bundle(key, signer.From)
+	m := &backup.Manifest{Origin: origin, Genesis: bundle.Genesis}
+	m.Files, err = json.Marshal(bundle)
 	return m, err
 }
 
-// encrypt writes an archive. consumed collects the bytes that export reads. The archive stays incomplete unless the
-// export is complete, this program has the code for its blocks, and the key of the manifest has signed the last one.
-func (j *backupJob) encrypt(w io.Writer, m *backup.Manifest, export *archive.Reader, consumed *bytes.Buffer) error {
-	plain, err := backup.NewWriter(w, j.files.Config.Backup.Recipient, m)
-	if err != nil {
+// refuseBackedUp returns an error if backup.to of a node has a backup of its chain, or cannot be read.
+func (p *Program) refuseBackedUp(ctx context.Context, file string) error {
+	files, err := p.Open(file)
+	if err != nil || files.Config.Backup.To == "" {
 		return err
 	}
-	head := export.Header()
-	for {
-		e, err := export.Next()
-		if _, err := consumed.WriteTo(plain); err != nil {
-			return err
-		}
-		switch b := e.Block; {
-		case errors.Is(err, io.EOF):
-			return plain.Close()
-		case err != nil:
-			return fmt.Errorf("the node stopped sending (see its log): %w", err)
-		case b == nil:
-		case (!head.State || b.Header.Height > head.From) && !j.node.Executor.HasCode(b.Header.ChainVersion):
-			return fmt.Errorf("block %d: %w: %q", b.Header.Height, chain.ErrNoCode, b.Header.ChainVersion)
-		case b.Header.Height == head.To && !m.Signed(b, e.Signature):
-			return fmt.Errorf("%w: the processor key has just changed", errNotCurrent)
-		}
+	to := files.Config.Backup.To
+	source, errSource := p.genesisSource(files.Genesis)
+	place, errPlace := p.openPlace(to, files.Config)
+	var survey *backup.Survey
+	if err = errors.Join(errSource, errPlace); err == nil {
+		survey, err = backup.NewSurvey(ctx, place, source)
 	}
-}
-
-// backupRecord returns the path of the file whose time of modification is the start of the node's last good backup.
-func backupRecord(c *config.Config) string {
-	return filepath.Join(c.Paths().StateDir, c.ID+".last-backup")
-}
-
-func recordBackup(c *config.Config, start time.Time) error {
-	dir, err := os.OpenRoot(c.Paths().StateDir) // root must not follow a link of the service's user
 	if err != nil {
-		return err
+		return fmt.Errorf("no new chain begins: backup.to cannot be read, and may have a backup of this chain: %w", err)
 	}
-	defer dir.Close() //nolint:errcheck // only a handle
-	file := filepath.Base(backupRecord(c))
-	if f, err := dir.OpenFile(file, os.O_CREATE|os.O_EXCL, 0o644); err == nil { // Chtimes reports a missing file
-		_ = f.Close()
+	if len(survey.Prefixes) > 0 {
+		return fmt.Errorf("no new chain begins: %s has a backup of this chain in %s: restore it, see BACKUP.md", to,
+			survey.Prefixes[0])
 	}
-	return dir.Chtimes(file, start, start)
-}
-
-func backupMetric(c *config.Config) prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "baton_backup_timestamp_seconds",
-		Help: "Start of this node's newest backup that was written and read back, 0 without one.",
-	}, func() float64 {
-		if info, err := os.Stat(backupRecord(c)); err == nil {
-			return float64(info.ModTime().Unix())
-		}
-		return 0
-	})
+	return nil
 }

@@ -2,436 +2,269 @@ package command
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
+	"net/http"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
+	"testing/iotest"
+	"time"
 
-	"github.com/baton-ha/baton/cmd/cli/internal/backup"
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
-	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/admin/backup"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 )
 
-// site is a cluster whose nodes back up to one directory.
-type site struct {
-	t                     *testing.T
-	dir                   string
-	hosts                 []string
-	nodes                 []*running
-	payer                 string // key file
-	store, key, recipient string
-}
-
-func ownHosts(n int) (hosts []string) {
-	for range n {
-		hosts = append(hosts, ownHost())
-	}
-	return hosts
-}
-
-func newSite(t *testing.T, nodes int) *site {
-	t.Helper()
-	tmp := t.TempDir()
-	s := &site{t: t, hosts: ownHosts(nodes), payer: tmp + "/me.json", store: t.TempDir(), key: tmp + "/backup.key"}
-	payer := strings.TrimSpace(good(t, "key", "new", "--out", s.payer))
-	s.recipient = strings.TrimSpace(good(t, "key", "backup", "--out", s.key))
-	s.dir, _ = cluster(t, "--hosts", strings.Join(s.hosts, ","), "--chain-id", "mine", "--fund", payer+"=100000")
-	for i := range nodes {
-		s.set(i, "backup.to", s.store, "backup.recipient", s.recipient, "backup.keep", "2")
-	}
-	return s
-}
-
-func (s *site) must(err error) {
+// fails returns all that a command prints before it fails.
+func (s *site) fails(args ...string) string {
 	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
+	code, stdout, stderr := clitest.Run(s.t, s.program, args...)
+	if code != 1 {
+		s.t.Errorf("baton %v: status %d, %s", args, code, stdout)
 	}
+	return stderr
 }
 
-func (s *site) file(i int, name string) string {
-	return filepath.Join(s.dir, fmt.Sprint("node", i+1), name)
-}
-
-func (s *site) set(i int, pairs ...string) { good(s.t, append(s.on(i, "config set"), pairs...)...) }
-
-func (s *site) on(i int, command string) []string {
-	return append(strings.Fields(command), "--config", s.file(i, "config.json"))
-}
-
-func (s *site) startNode(i int, flags ...string) {
-	s.nodes = append(s.nodes, start(s.t, s.file(i, "config.json"), flags...))
-	s.t.Cleanup(s.stop)
-}
-
-func (s *site) start(flags ...string) {
-	for i := range s.hosts {
-		s.startNode(i, flags...)
-	}
-}
-
-func (s *site) stop() {
-	for _, n := range s.nodes {
-		n.stop()
-	}
-	for _, n := range s.nodes {
-		if _, log := n.wait(s.t); s.t.Failed() {
-			s.t.Log(log)
-		}
-	}
-	s.nodes = nil
-}
-
-func (s *site) status(what string, ok func(api.Status) bool) api.Status {
+// warns returns the stdout and then the stderr of a command that succeeds with a warning.
+func (s *site) warns(args ...string) string {
 	s.t.Helper()
-	return awaitStatus(s.t, at(s.hosts[0]), what, ok)
-}
-
-func (s *site) pay() {
-	s.t.Helper()
-	s.status("there is a leader", func(st api.Status) bool { return st.Leader != "" })
-	good(s.t, "tx", "transfer", "--api", at(s.hosts[0]), "--key", s.payer, "--to", receiver, "--amount", "1")
-}
-
-func (s *site) wantPaid(n int) {
-	s.t.Helper()
-	var account api.Account
-	clitest.ReadJSON(s.t, good(s.t, "account", "show", receiver, "--api", at(s.hosts[0]), "--json"), &account)
-	if got := account.Balances["native"]; got != fmt.Sprint(n) {
-		s.t.Errorf("the chain has %s payments, want %d", got, n)
+	var stdout, stderr bytes.Buffer
+	if code := s.program.Execute(s.t.Context(), args, &stdout, &stderr); code != 0 || stderr.Len() == 0 {
+		s.t.Errorf("baton %v: status %d, %s", args, code, &stderr)
 	}
+	return stdout.String() + stderr.String()
 }
 
-func (s *site) backUp(p *Program, i int) (res backupResult) {
-	s.t.Helper()
-	clitest.ReadJSON(s.t, clitest.Good(s.t, p, s.on(i, "backup --json")...), &res)
-	return res
+func (s *site) place() backup.Place {
+	place, err := s.program.openPlace(s.store, nil)
+	s.must(err)
+	return place
 }
 
-// successor returns a site of new machines, and the command that writes its files.
-func (s *site) successor(nodes int) (*site, []string) {
-	next := *s
-	next.nodes = nil
-	next.hosts = ownHosts(nodes)
-	next.dir = filepath.Join(s.t.TempDir(), "new")
-	return &next, []string{
-		"restore", "--from", s.store, "--key", s.key, "--hosts", strings.Join(next.hosts, ","), "--out", next.dir,
+func (s *site) verify() []string {
+	return []string{"backup", "verify", "--from", s.store, "--key", s.key}
+}
+
+// files returns the names of the files in a directory of the place.
+func (s *site) files(dir string) []string {
+	names, err := s.place().List(s.t.Context(), dir)
+	s.must(err)
+	for i, name := range names {
+		names[i] = dir + "/" + name
 	}
+	return names
 }
 
-func (s *site) recoverCommand(i int) []string {
-	return s.on(i, "recover start --chain-id mine --restored "+filepath.Join(s.dir, restoredDir))
+func (s *site) read(name string) []byte {
+	file, err := s.place().Open(s.t.Context(), name)
+	s.must(err)
+	data, err := io.ReadAll(file)
+	s.must(errors.Join(err, file.Close()))
+	return data
 }
 
-// recoverAll starts all nodes but the first one, forms the cluster there, and starts that node, too.
-func (s *site) recoverAll(p *Program, flags ...string) {
+func (s *site) put(name string, data []byte) {
+	s.must(s.place().Put(s.t.Context(), name, bytes.NewReader(data)))
+}
+
+// openState opens the highest state.
+func (s *site) openState() *backup.State {
+	file, err := s.program.LoadBackupKey(s.key)
+	s.must(err)
+	key := backup.Key(file)
+	survey, err := backup.NewSurvey(s.t.Context(), s.place(), key.Source)
+	s.must(err)
+	name, err := survey.State("", key)
+	s.must(err)
+	state, err := survey.Open(s.t.Context(), name, backup.Trust{Key: key, Apps: s.program.Apps})
+	s.must(err)
+	s.t.Cleanup(func() { s.must(state.Close()) })
+	return state
+}
+
+// importCommand returns the command that gives the first node the output of `backup blocks`.
+func (s *site) importCommand(prefix string) []string {
+	file := filepath.Join(s.t.TempDir(), "history")
+	history := s.good("backup", "blocks", "--from", s.store+"/"+prefix, "--key", s.key)
+	s.must(os.WriteFile(file, []byte(history), 0o600))
+	return s.on(0, "block import --in "+file)
+}
+
+func (s *site) importBlocks(prefix string) string {
 	s.t.Helper()
-	for i := 1; i < len(s.hosts); i++ {
-		s.startNode(i, flags...)
-	}
-	eventually(s.t, "the other nodes answer", func() bool {
-		return !slices.ContainsFunc(s.hosts[1:], func(host string) bool {
-			return !strings.Contains(clitest.Good(s.t, p, s.on(0, "recover show")...), host+":7001  node")
-		})
-	})
-	clitest.MustHave(s.t, clitest.Good(s.t, p, s.recoverCommand(0)...), "was formed by node1")
-	s.startNode(0, flags...)
+	return s.good(s.importCommand(prefix)...)
 }
 
-func TestRestoreAfterChangesOfKeys(t *testing.T) {
+// dying is a place whose client is killed after some writes.
+type dying struct {
+	backup.Place
+	left int
+	kill context.CancelFunc
+}
+
+func (d *dying) Put(ctx context.Context, name string, r io.Reader) error {
+	if d.left == 0 {
+		d.kill()
+		r = io.MultiReader(io.LimitReader(r, 100), iotest.ErrReader(ctx.Err()))
+	}
+	d.left--
+	return d.Place.Put(context.WithoutCancel(ctx), name, r)
+}
+
+func TestBackupIsKilledAtEachFile(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	p, old := batonProgram(), newSite(t, 3)
-	old.start()
-	old.pay()
-	first := old.backUp(p, 0)
-	request := old.dir + "/request.json"
-	until(t, old.on(0, "key rotate-processor --request "+request), "exit 0")
-	good(t, "key", "grant", "--key", old.dir+"/roots/root1.json", request)
-	until(t, old.on(0, "key rotate-processor --grant "+request), "exit 0")
-	old.replaceKey(0, 2, "")
-	until(t, old.on(2, "status"), ": 3 of 3 voters")
-	old.pay()
-	old.backUp(p, 1)
-	old.backUp(p, 0)
-	if removed := old.backUp(p, 0).Removed; !slices.Equal(removed, []string{first.Archive}) {
-		t.Errorf("removed %q, want only %s", removed, first.Archive)
-	}
-	old.pay()
-	last := old.backUp(p, 2)
-	newKey := good(t, "key", "show", "--key", old.file(2, "keys/node.json"))
-	clitest.MustHave(t, good(t, "backup", "verify", "--from", old.store, "--key", old.key), last.Archive, newKey[:16])
-	old.stop()
-
-	// One old node is left. It has no leader, and the id of a new node.
-	old.startNode(0)
-	old.status("the node answers", func(api.Status) bool { return true })
-	clitest.MustHave(t, refused(t, old.on(0, "backup --timeout 2s")...), "no backup to")
-	next, restore := old.successor(2)
-	clitest.MustHave(t, refused(t, restore...), "an old node answers at "+old.hosts[0])
-	clitest.MustHave(t, good(t, append(restore, "--force")...), fmt.Sprint("from height ", last.To+1), "the root key")
-	clitest.MustHave(t, refused(t, next.recoverCommand(1)...), `"node1" at `+old.hosts[0], "move both away")
-	old.stop()
-
-	next.recoverAll(p)
-	next.pay()
-	next.wantPaid(4)
-	for range 2 {
-		if removed := next.backUp(p, 0).Removed; len(removed) > 0 {
-			t.Errorf("the new cluster has removed %q", removed)
-		}
-	}
-
-	// An archive of the old cluster does not hide the new one.
-	_, again := old.successor(1)
-	clitest.MustHave(t, refused(t, append(again, "--from", filepath.Join(old.store, last.Archive))...), "answers at")
-
-	// The old machines have no address of the new ones. The new cluster finds and halts them.
-	old.start()
-	for _, host := range old.hosts {
-		eventually(t, "the old node halts", func() bool { return metric(t, at(host), "baton_standby") == "1" })
-	}
-}
-
-func TestRestoredFilesHaveSecretsAndBeginNoChain(t *testing.T) {
-	if testing.Short() {
-		t.Skip("too long for -short")
-	}
-	p, old := batonProgram(), newSite(t, 1)
-	gossip, phrase := strings.TrimSpace(config.NewGossipKey()), old.file(0, "phrase")
-	old.must(errors.Join(os.WriteFile(phrase, []byte("open sesame"), 0o600),
-		os.WriteFile(old.file(0, "s3"), []byte("the store's secret"), 0o600)))
-	app := good(t, "key", "new", "--out", old.file(0, "app"), "--encrypt", "--passphrase-from", "file:"+phrase)
-	good(t, "key", "encrypt", "--key", old.file(0, "keys/processor.json"), "--passphrase-from", "file:"+phrase)
-	old.set(0, "raftify.encrypt", gossip, "object_store.access_key", "me", "object_store.secret_key", "file:s3",
-		"keys.passphrase", "file:phrase", "keys.app", "app")
-	old.start()
-	old.pay()
-	t.Setenv("BATON_INDEX_DATABASE", "postgres://me:password@host/db")
-	m, _ := old.readArchive(old.backUp(p, 0).Archive)
-	t.Setenv("BATON_INDEX_DATABASE", "")
-	if bytes.Contains(m.Bundle.Config, []byte("password")) {
-		t.Error("a secret of the environment is in the config")
-	}
-	old.stop()
-	if bytes.Contains(m.Bundle.Config, []byte(gossip)) || len(m.Bundle.Files) != 2 {
-		t.Errorf("the archive has the gossip key, or not two further files: %d", len(m.Bundle.Files))
-	}
-	before, err := p.Open(old.file(0, "config.json"))
-	old.must(errors.Join(err, os.RemoveAll(old.dir)))
-
-	next, restore := old.successor(1)
-	clitest.MustHave(t, good(t, restore...), "had a passphrase")
-	clitest.MustHave(t, refused(t, restore...), "name a new directory")
-	after, err := p.Open(next.file(0, "config.json"))
-	old.must(err)
-	if after.NodeKey.Equal(before.NodeKey) || bytes.Equal(after.GossipKeys[0], before.GossipKeys[0]) {
-		t.Error("the node key or the gossip key is the old one")
-	}
-	store, err := config.ObjectStoreOptions(after.Config, os.Getenv)
-	old.must(err)
-	clitest.MustHave(t, store.SecretKey, "the store's secret")
-	clitest.MustHave(t, good(t, "key", "show", "--key", after.Config.Paths().AppKey), app)
-
-	clitest.MustHave(t, refused(t, next.on(0, "bootstrap")...), "has begun already")
-	next.start()
-	next.status("the node waits", func(st api.Status) bool { return strings.Contains(st.Health, "or a backup") })
-	next.stop()
-	next.recoverAll(p)
-	next.pay()
-	next.wantPaid(2)
-}
-
-func (s *site) readArchive(name string) (*backup.Manifest, []byte) {
-	s.t.Helper()
-	data, errFile := os.ReadFile(filepath.Join(s.store, name))
-	keys, errKey := batonProgram().LoadBackupKey(s.key)
-	s.must(errors.Join(errFile, errKey))
-	m, r, err := backup.Read(bytes.NewReader(data), keys)
-	s.must(err)
-	export, err := io.ReadAll(r)
-	s.must(err)
-	return m, export
-}
-
-func (s *site) forge(m backup.Manifest, export []byte) []byte {
-	var out bytes.Buffer
-	w, err := backup.NewWriter(&out, s.recipient, &m)
-	s.must(err)
-	_, err = w.Write(export)
-	s.must(errors.Join(err, w.Close()))
-	return out.Bytes()
-}
-
-func TestBadBackups(t *testing.T) {
 	s := newSite(t, 1)
 	s.start()
 	s.pay()
-	stamp := func() string { return metric(t, at(s.hosts[0]), "baton_backup_timestamp_seconds") }
-	s.must(os.Remove(s.store))
-	clitest.MustHave(t, refused(t, s.on(0, "backup")...), "mount the volume")
-	if got := stamp(); got != "0" {
-		t.Errorf("the metric is %q after a failed backup", got)
+	s.backUp(0)
+	node := &backupNode{adminFlags: adminFlags{program: s.program}}
+	node.Binary = &s.program.Binary
+	node.ConfigFile = s.file(0, "config.json")
+	node.Timeout = time.Minute
+	for written, want := range []string{"block 1,", "block 1,", "block 4,"} {
+		s.pay()
+		var job backup.Job
+		s.must(node.prepare(&job))
+		ctx, kill := context.WithCancel(t.Context())
+		job.Place = &dying{job.Place, written, kill}
+		_, err := job.Run(ctx)
+		if kill(); (err == nil) != (written == 2) {
+			t.Errorf("after %d files: %v", written, err)
+		}
+		clitest.MustHave(t, s.good(s.verify()...), "the state of "+want, "the blocks from 1 on")
 	}
-	s.must(os.Mkdir(s.store, 0o700))
-	name := s.backUp(batonProgram(), 0).Archive
-	m, export := s.readArchive(name)
-	if got, _ := json.Number(stamp()).Float64(); int64(got) != m.Time.Unix() {
-		t.Errorf("the metric is %v after a backup at %v", got, m.Time)
-	}
-	s.stop()
+}
 
-	file, stranger := filepath.Join(s.store, name), s.key+".other"
-	clitest.MustHave(t, good(t, "backup", "verify", "--from", file, "--key", s.key), "is good: blocks 1 to 1")
-	good(t, "key", "backup", "--out", stranger)
-	clitest.MustHave(t, refused(t, "backup", "verify", "--from", file, "--key", stranger), "another backup key")
-	whole, err := os.ReadFile(file)
-	s.must(err)
+func TestBackupWithBadFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 1)
+	s.start()
+	var runs []backup.Result
+	for range 3 {
+		s.pay()
+		runs = append(runs, s.backUp(0))
+	}
+	prefix, older, highest := runs[0].Prefix, runs[1].State, runs[2].State
+	restore := func(flags ...string) []string {
+		_, command := s.successor(1)
+		return append(append(command, "--force", "listener"), flags...)
+	}
+
+	// A bad state is named, and so are the others.
+	whole := s.read(highest)
 	if bytes.Contains(whole, []byte("genesis_file")) {
 		t.Error("the config is not encrypted")
 	}
-	flipped, keyless := bytes.Clone(whole), *m
-	flipped[len(whole)/2] ^= 1
-	keyless.Bundle.Processor = config.EncodeKey(config.NewKey())
-	for _, tt := range []struct {
-		data []byte
-		want string
-	}{
-		{nil, "damaged"},
-		{flipped, "damaged"},
-		{whole[:len(whole)-1], "damaged"},
-		{s.forge(*m, export[:len(export)-1]), "truncated"},
-		{s.forge(keyless, export), "forged"},
-	} {
-		s.must(os.WriteFile(file, tt.data, 0o600))
-		clitest.MustHave(t, refused(t, "backup", "verify", "--from", file, "--key", s.key), name, tt.want)
-		next, restore := s.successor(1)
-		clitest.MustHave(t, refused(t, restore...), name, tt.want)
-		if _, err := os.Stat(next.dir); err == nil {
-			t.Errorf("restore has left files of an archive that is %s", tt.want)
+	flipped := func(at int) []byte {
+		data := bytes.Clone(whole)
+		data[at] ^= 1
+		return data
+	}
+	for _, data := range [][]byte{nil, flipped(3), flipped(len(whole) / 2), whole[:len(whole)-1]} {
+		s.put(highest, data)
+		command := restore()
+		clitest.MustHave(t, s.fails(command...), highest+": ", older+"  block 2")
+		if _, err := os.Stat(command[slices.Index(command, "--out")+1]); err == nil {
+			t.Error("restore has left files")
 		}
 	}
+	s.good(restore("--from", s.store+"/"+older)...)
+	s.put(highest, whole)
+
+	// A state that is higher than a later one may be forged.
+	misdated := prefix + "/states/000000000099-20200101T000000.000Z-node1"
+	s.put(misdated, whole)
+	clitest.MustHave(t, s.fails(restore()...), "not the newest one", misdated, highest)
+	s.must(s.place().Delete(t.Context(), misdated))
+
+	// Foreign files change nothing.
+	s.put(prefix+"/states/notes.txt", whole)
+	clitest.MustHave(t, s.warns(s.verify()...), "is good", "notes.txt")
+	s.must(s.place().Delete(t.Context(), prefix+"/states/notes.txt"))
+
+	// A bad segment prevents no restore, and a node replaces it.
+	segments := s.files(s.files(prefix + "/blocks")[0])
+	slices.Sort(segments)
+	s.put(segments[1], s.read(segments[1])[:300])
+	s.good(restore()...)
+	clitest.MustHave(t, s.fails(s.verify()...), path.Base(segments[1]), "can be restored", "--recheck")
+	s.must(s.place().Delete(t.Context(), segments[1]))
+	clitest.MustHave(t, s.fails(s.verify()...), "blocks 2 to 2 are missing")
+	if res := s.backUp(0, "--recheck"); res.Blocks != 1 {
+		t.Errorf("%+v", res)
+	}
+	clitest.MustHave(t, s.good(s.verify()...), "the blocks from 1 on")
+
+	// A segment that is not what its name says hides no other one.
+	s.put(path.Dir(segments[1])+"/000000000001-000000000009-thief", []byte("junk"))
+	clitest.MustHave(t, s.fails(s.verify()...), "thief", "the blocks from 1 on")
+
+	// The key decides on the chain.
+	stranger := newSite(t, 1)
+	clitest.MustHave(t, s.fails(restore("--key", stranger.key)...), "no backup of the chain of this key")
+	s.newBackupKey()
+	clitest.MustHave(t, s.fails(restore()...), "another backup key")
 }
 
-// The operator wants to go back to the backup, and has left the old data directory in place.
-func TestRestoreOntoOldDisk(t *testing.T) {
+func TestBackupsGoOnAfterTrouble(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	p, old := batonProgram(), newSite(t, 1)
-	old.start()
-	old.pay()
-	old.backUp(p, 0)
-	old.pay()
-	old.stop()
-	next, restore := old.successor(1)
-	clitest.MustHave(t, good(t, restore...), "test ! -e /etc/baton/config.json && scp")
-	old.must(os.Rename(old.file(0, "data"), next.file(0, "data")))
-	clitest.MustHave(t, refused(t, next.recoverCommand(0)...), "with blocks up to 2", "move both away")
-	old.must(os.Rename(next.file(0, "data"), old.file(0, "data")))
-	next.recoverAll(p)
-	next.pay()
-	next.wantPaid(2)
-}
-
-// Three of five machines are lost, and the survivor on which the operator begins lacks a block.
-func TestRecoverThreeOfFive(t *testing.T) {
-	if testing.Short() {
-		t.Skip("too long for -short")
-	}
-	s := newSite(t, 5)
+	s := newSite(t, 1)
 	s.start()
-	until(t, s.on(0, "status"), "5 of 5 voters")
+	until(t, s.on(0, "backup --scheduled"), "nothing is due", "exit 0")
 	s.pay()
-	s.stopNode(1)
+	wrong := s.store + "-mistyped"
+	if bucket := os.Getenv(bucketEnv); bucket != "" {
+		wrong = bucket + "-mistyped"
+	}
+	s.set(0, "backup.to", wrong)
+	s.fails(s.on(0, "backup --scheduled")...)
+	until(t, s.on(0, "status"), "WARNING", "the last backup has failed", "mistyped", "Run `baton backup`")
+	until(t, s.on(0, "doctor"), "the last backup has failed")
+	if got := metric(t, at(s.hosts[0]), "baton_backup_timestamp_seconds"); got != "0" {
+		t.Errorf("the metric is %q after a failed backup", got)
+	}
+
+	s.set(0, "backup.to", s.store)
+	first := s.backUp(0, "--scheduled")
 	s.pay()
-	s.status("node1 has the block", func(st api.Status) bool { return st.Height == 2 })
+	until(t, s.on(0, "status"), "OK: ", "the state of block 1, and the blocks from 1 on", "at risk: 1")
+	if got, _ := json.Number(metric(t, at(s.hosts[0]), "baton_backup_timestamp_seconds")).Float64(); int64(got) !=
+		first.Newest.Time/1000 {
+		t.Errorf("the metric is %v after %+v", got, first)
+	}
+
+	// The place has lost everything.
+	for _, name := range append(s.files(s.files(first.Prefix + "/blocks")[0]), first.State) {
+		s.must(s.place().Delete(t.Context(), name))
+	}
+	last := s.backUp(0, "--scheduled")
+	clitest.MustHave(t, s.good(s.verify()...), "the state of block 2, and the blocks from 1 on")
+
+	// The timer has not run for two hours.
+	record := api.BackupRecord{State: last.State, Newest: api.Backup{Time: time.Now().Add(-2 * time.Hour).UnixMilli()}}
+	s.must(admin.Call(t.Context(), "node1", s.file(0, "data"), http.MethodPost, "/backup", record, &struct{}{}))
 	s.stop()
+	s.start()
+	until(t, s.on(0, "status"), "WARNING", "is 2 h old")
+	s.backUp(0)
+	until(t, s.on(0, "status"), "OK: ")
 
-	const recoverStart = "recover start --chain-id mine --lost node3,node4,node5"
-	clitest.MustHave(t, refused(t, s.on(1, recoverStart)...), "no answer from node1")
-	s.startNode(0)
-	until(t, s.on(1, recoverStart), `"node1" at `+s.hosts[0], "has a better chain", "exit 1")
+	// The machine has lost all but its config.
 	s.stop()
-	s.startNode(1)
-	until(t, s.on(0, recoverStart), "Invited: node2", "Removed: node5", "from height 3 on", "exit 0")
-	s.startNode(0)
-	until(t, s.on(0, "status"), "RECOVERING", "Not joined yet: node2. New machines needed: 1", "`baton reinit`",
-		"exit 2")
-	eventually(t, "the other survivor halts", func() bool { return metric(t, at(s.hosts[1]), "baton_standby") == "1" })
-
-	s.stopNode(0) // node2 was started first this time
-	until(t, s.on(1, "reinit"), "is empty", "exit 0")
-	if old, _ := filepath.Glob(s.file(1, "data.old-*/*")); len(old) == 0 {
-		t.Error("the old data directory is gone")
-	}
-	s.startNode(1)
-	until(t, s.on(0, "status"), "RECOVERING", "it is on 2. New machines needed: 1", "member add", "exit 2")
-	out := filepath.Join(t.TempDir(), "new")
-	until(t, s.on(0, "member add --id node3 --host "+s.hosts[2]+" --out "+out), "exit 0")
-	s.nodes = append(s.nodes, start(t, filepath.Join(out, "config.json")))
-	until(t, s.on(0, "status"), ": 3 of 3 voters")
-	s.pay()
-	s.wantPaid(3)
-}
-
-func TestRestoreOfPrunedChain(t *testing.T) {
-	if testing.Short() {
-		t.Skip("too long for -short")
-	}
-	p, old := batonProgram(), newSite(t, 1)
-	old.set(0, "retention.blocks", "1000", "state.checkpoint_blocks", "20")
-	old.start()
-	paid := 0
-	for ; old.status("the node answers", func(api.Status) bool { return true }).Base <= 1; paid++ {
-		old.pay()
-	}
-	res := old.backUp(p, 0)
-	if res.From >= res.To {
-		t.Errorf("the archive does not start at the oldest state: %+v", res)
-	}
-	old.stop()
-	next, restore := old.successor(3)
-	clitest.MustHave(t, good(t, restore...), fmt.Sprint("Lost: the blocks below ", res.From))
-	next.recoverAll(p)
-	next.pay()
-	next.wantPaid(paid + 1)
-}
-
-// A program without an old version backs up a state, because it could not import the blocks.
-func TestRestoreAfterUpgrades(t *testing.T) {
-	if testing.Short() {
-		t.Skip("too long for -short")
-	}
-	program := func(versions ...string) *Program {
-		return New("baton", allModules, chain.Renamed(chain.Ledger{}, versions)...)
-	}
-	old := newSite(t, 1)
-	old.start("--versions", "c,b,"+chain.LedgerVersion)
-	old.pay()
-	for _, version := range []string{"b", "c"} {
-		good(t, old.on(0, "upgrade propose --wait 2m --to "+version)...)
-		old.pay()
-	}
-	last := program("c")
-	for i, p := range []*Program{program("c", "b", chain.LedgerVersion), program("c", chain.LedgerVersion), last} {
-		if res := old.backUp(p, 0); (res.From == 1) != (i == 0) {
-			t.Errorf("the archive of program %d starts with block %d", i, res.From)
-		}
-		clitest.Good(t, p, "backup", "verify", "--from", old.store, "--key", old.key)
-	}
-	old.stop()
-	next, restore := old.successor(2)
-	clitest.Good(t, last, restore...)
-	next.recoverAll(last, "--versions", "c")
-	next.pay()
-	next.wantPaid(4)
+	s.must(os.RemoveAll(s.file(0, "data")))
+	clitest.MustHave(t, s.fails(s.on(0, "bootstrap")...), "has a backup of this chain")
+	s.set(0, "backup.to", wrong)
+	clitest.MustHave(t, s.fails(s.on(0, "bootstrap")...), "backup.to cannot be read")
 }

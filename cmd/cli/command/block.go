@@ -3,7 +3,6 @@ package command
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/admin/datadir"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // dirFlags select a data directory and the genesis of its chain.
@@ -70,24 +68,17 @@ type transferResult struct {
 	Transactions uint64       `json:"transactions"`
 	StateNodes   uint64       `json:"state_nodes"`
 	Bytes        int64        `json:"bytes,omitempty"`
-	Damaged      []string     `json:"damaged,omitempty"`
 }
 
-// printTransfer prints what an export or an import has done. damaged are the objects that an import has skipped.
-func printTransfer(cmd *cobra.Command, what, file string, s *archive.Summary, damaged []string, asJSON bool) error {
+// printTransfer prints what an export or an import has done.
+func printTransfer(cmd *cobra.Command, what, file string, s *archive.Summary, asJSON bool) error {
 	result := transferResult{
 		File: file, ChainID: s.ChainID, From: s.From, To: s.To, Blocks: s.Blocks, Transactions: s.Transactions,
-		StateNodes: s.Nodes, Bytes: s.Bytes, Damaged: damaged,
-	}
-	if s.Blocks == 0 && settings.IsBucketURL(file) {
-		return output.Result(cmd, asJSON, result, "%s: nothing new\n", file)
+		StateNodes: s.Nodes, Bytes: s.Bytes,
 	}
 	state := ""
 	if s.Nodes > 0 {
 		state = fmt.Sprintf(", the state of block %d", s.From)
-	}
-	if len(damaged) > 0 {
-		state += ", without damaged objects: " + strings.Join(damaged, ", ")
 	}
 	return output.Result(cmd, asJSON, result, "%s: %s blocks %d to %d of %s, %d transactions%s\n", file, what, s.From,
 		s.To, s.ChainID, s.Transactions, state)

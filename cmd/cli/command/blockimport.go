@@ -2,43 +2,61 @@ package command
 
 import (
 	"bufio"
-	"errors"
+	"encoding/json"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/admin/operator"
-	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/node/api"
 )
 
 func newBlockImportCmd(p *Program) *cobra.Command {
 	var (
 		directory       dirFlags
-		bucket          bucketFlags
 		in, genesisHash string
 		keys            operator.KeysFile
-		state, asJSON   bool
+		asJSON          bool
 	)
 	cmd := &cobra.Command{
-		Use: "import --in FILE|s3://BUCKET/PREFIX [--data-dir DIR --genesis FILE]", Args: cobra.NoArgs,
-		Short: "Create a data directory from an export",
-		Long: "import fills an empty data directory. It verifies chain, signatures, links and state roots. The\n" +
-			"node then starts with that chain, joins its cluster as a new node and becomes a voter when it\n" +
-			"has caught up. An interrupted import continues when it is run again. A program that lacks the\n" +
-			"chain's first version starts with a stored state, and needs --genesis-hash. If no cluster is\n" +
-			"left to join, use `baton recover start --from` instead.\n\n" +
-			"With s3:// it imports this chain from a bucket: from block 1 on, or from the newest stored state\n" +
-			"on if that leads further or --state is given. It skips a damaged object if another one has the\n" +
-			"same blocks. " +
-			bucketHelp,
+		Use: "import --in FILE [--data-dir DIR --genesis FILE]", Args: cobra.NoArgs,
+		Short: "Create a data directory from an export, or add the old blocks of a backup",
+		Long: "With a file of `baton block export`, import fills an empty data directory. It verifies chain,\n" +
+			"signatures, links and state roots. The node then starts with that chain, joins its cluster as a\n" +
+			"new node and becomes a voter when it has caught up. A program that lacks the chain's first\n" +
+			"version starts with a stored state, and needs --genesis-hash. If no cluster is left to join, use\n" +
+			"`baton recover start --from` instead.\n\n" +
+			"With the output of `baton backup blocks`, import gives a running processor the blocks and events\n" +
+			"below its lowest ones, as far as their hashes lead. The other nodes fetch them from there.\n\n" +
+			"An interrupted import continues when it is run again.",
 		Example: "  baton block import --config /etc/baton/config.json --in chain.export",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			dir, err := directory.open()
 			if err != nil {
 				return err
+			}
+			source := cmd.InOrStdin()
+			if in != "-" {
+				file, err := os.Open(in)
+				if err != nil {
+					return fmt.Errorf("--in: %w", err)
+				}
+				defer file.Close() //nolint:errcheck // only read from
+				source = file
+			}
+			input := bufio.NewReaderSize(source, 1<<20)
+			if _, err := input.Peek(1); err != nil { // the command before a pipe may have failed
+				return fmt.Errorf("--in %s has no data: %w", in, err)
+			}
+			if archive.IsHistory(input) {
+				return importHistory(cmd, dir.Path, input, asJSON)
 			}
 			genesis, err := p.GivenGenesis(dir.Genesis, genesisHash)
 			if err != nil {
@@ -48,43 +66,39 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			var objects archive.Objects
-			var file *os.File
-			switch {
-			case settings.IsBucketURL(in):
-				if objects, err = bucket.open(cmd, in, directory.config); err != nil {
-					return err
-				}
-			case state:
-				return errors.New("--state is only for s3:// URLs")
-			default:
-				if file, err = os.Open(in); err != nil {
-					return fmt.Errorf("--in: %w", err)
-				}
-				defer file.Close() //nolint:errcheck // only read from
-			}
-			var damaged []string
-			s, err := dir.Import(cmd.Context(), genesis, func(im *archive.Importer) (err error) {
+			s, err := dir.Import(cmd.Context(), genesis, func(im *archive.Importer) error {
 				im.TrustRotations(known)
-				if file != nil {
-					return im.Read(cmd.Context(), bufio.NewReaderSize(file, 1<<20))
-				}
-				damaged, err = archive.NewSet(objects, im.Genesis(), bucket.log(cmd)).Import(cmd.Context(), im, state)
-				return err
+				return im.Read(cmd.Context(), input)
 			})
 			if err != nil {
 				return fmt.Errorf("%s: %w", in, err)
 			}
-			return printTransfer(cmd, "imported", in, &s, damaged, asJSON)
+			return printTransfer(cmd, "imported", in, &s, asJSON)
 		},
 	}
 	directory.add(cmd, p)
-	bucket.add(cmd, p)
 	addKeys(cmd, &keys)
-	cmd.Flags().BoolVar(&state, "state", false, "start with the newest stored state of an object store")
-	flagset.RequireString(cmd, &in, "in", "file, or s3://BUCKET/PREFIX, to read")
+	flagset.RequireString(cmd, &in, "in", "file to read, or - for stdin")
 	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
 		"hash of block 0, for a program without the chain's first version")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
+}
+
+// importHistory passes a history to the running node of a data directory.
+func importHistory(cmd *cobra.Command, dataDir string, history io.Reader, asJSON bool) error {
+	var res api.ImportedHistory
+	err := admin.Ask(cmd.Context(), "the node", dataDir, http.MethodPost, "/history", history, func(r io.Reader) error {
+		return json.NewDecoder(r).Decode(&res)
+	})
+	switch {
+	case err != nil:
+		return err
+	case res.From == 1:
+		return output.Result(cmd, asJSON, res, "imported %d blocks: this node has all blocks and receipts\n", res.Blocks)
+	case res.Blocks == 0:
+		return fmt.Errorf("nothing in the input leads to block %d: another prefix may have the older blocks", res.From)
+	}
+	return output.Result(cmd, asJSON, res, "imported %d blocks: this node still lacks those below %d, which an older "+
+		"prefix may have\n", res.Blocks, res.From)
 }

@@ -16,11 +16,14 @@ func newBootstrapCmd(p *Program) *cobra.Command {
 			"On the node with the smallest id it also works before the start. The permission is used up when the\n" +
 			"cluster is formed. Without --systemd, `baton init` has given it already.\n\n" +
 			"Never run it for a chain that has run before, and never from a script that runs at each start. It\n" +
-			"refuses if a node shows that the chain has begun. After the loss of all disks no node can show that:\n" +
-			"the chain would begin again at block 0, and spent money could be spent again. Use\n" +
-			"`baton restore` then.",
+			"refuses if a node shows that the chain has begun, or if backup.to has a backup of it. After the loss\n" +
+			"of all disks nothing else can show that: the chain would begin again at block 0, and spent money\n" +
+			"could be spent again. Use `baton restore` then.",
 		Example: "  baton bootstrap --config /etc/baton/config.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := p.refuseBackedUp(cmd.Context(), admin.ConfigFile); err != nil {
+				return err
+			}
 			chainID, members, err := admin.Bootstrap(cmd.Context())
 			if err != nil {
 				return err

@@ -10,7 +10,7 @@
 //
 // Each command has one constructor, in the file with its name: newStatusCmd in status.go. The commands of a group share
 // the group's file, and larger ones have their own: `block export` is in blockexport.go. A few are beside the
-// command whose code they share, such as resume in pause.go and `backup verify` in restore.go. root.go has the tree of
+// command whose code they share, such as resume in pause.go and `backup verify` in backupread.go. root.go has the tree of
 // all commands. flags.go and flagsapi.go have the flags that several commands share, and files.go their small files.
 //
 // A command parses its flags, calls a procedure or sends one request, and prints the result. The procedures are in
@@ -24,9 +24,9 @@
 //	config               the files of new clusters and nodes, and key files
 //	node/client          transactions and reads through the API
 //
-// There are two exceptions. The commands backup, restore and recover, and exports to an object store, have their steps
-// in this package. And `baton run` (run*.go) is the node's process itself: it sets up the log, the signals and the
-// garbage collector, and reports to the supervisor (cmd/internal/supervise).
+// There are two exceptions. The commands restore and recover have some of their steps in this package. And `baton run`
+// (run*.go) is the node's process itself: it sets up the log, the signals and the garbage collector, and reports to the
+// supervisor (cmd/internal/supervise).
 //
 // # Output
 //

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/backup"
 	"github.com/baton-ha/baton/node/admin/reload"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -45,7 +45,7 @@ type NodeModule interface {
 
 // ObjectStore is a [Module] that opens the bucket of an s3:// URL.
 type ObjectStore interface {
-	OpenBucket(url string, store settings.ObjectStore, log zerolog.Logger) (archive.Objects, error)
+	OpenBucket(url string, store settings.ObjectStore) (backup.Place, error)
 }
 
 // Node is a *node.Node or a *node.Replica. A module asserts the further methods that it needs.

@@ -17,7 +17,9 @@ func TestMissingModules(t *testing.T) {
 	for _, name := range []string{"bridge", "devchain", "demo"} {
 		clitest.MustHave(t, clitest.Refused(t, bare, name), "unknown command")
 	}
-	clitest.MustHave(t, clitest.Refused(t, bare, "block", "import", "--config", conf, "--in", "s3://bucket"),
+	key := filepath.Join(t.TempDir(), "backup.key")
+	good(t, "key", "backup", "--genesis", filepath.Join(conf, "../../genesis.json"), "--out", key)
+	clitest.MustHave(t, clitest.Refused(t, bare, "backup", "verify", "--key", key, "--from", "s3://bucket"),
 		"s3://bucket", "cmd/cli/s3")
 	clitest.MustHave(t, clitest.Refused(t, bare, "init", "--out", t.TempDir(), "--indexers", "1"), "cmd/cli/index")
 	clitest.MustHave(t, clitest.Refused(t, bare, "tx", "withdraw", "--api", "x"), `unknown command "withdraw"`)

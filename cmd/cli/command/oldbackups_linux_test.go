@@ -14,44 +14,32 @@ var backupName = flag.String("record-backup", "", "add a backup of this program 
 // This program restores the backups of all releases. A backup contains an export, a config, a genesis and a key file.
 func TestOldBackups(t *testing.T) {
 	if *backupName != "" {
-		writeBackups(t, filepath.Join("testdata", "backups", *backupName))
+		writeBackup(t, filepath.Join("testdata", "backups", *backupName))
 	}
-	archives, err := filepath.Glob("testdata/backups/*/*.backup")
-	if err != nil || len(archives) == 0 {
-		t.Fatal(archives, err)
+	places, err := filepath.Glob("testdata/backups/*")
+	if err != nil || len(places) == 0 {
+		t.Fatal(places, err)
 	}
-	for _, archive := range archives {
-		s := &site{t: t, store: archive, key: filepath.Join(t.TempDir(), "key")}
-		s.copySecret(filepath.Join(filepath.Dir(archive), "test.key"), s.key)
+	for _, place := range places {
+		s := &site{t: t, program: batonProgram(), store: place, key: filepath.Join(t.TempDir(), "key")}
+		s.copySecret(filepath.Join(place, "test.key"), s.key)
+		clitest.MustHave(t, s.good(s.verify()...), "mine has the state of block 3, and the blocks from 1 on")
 		next, restore := s.successor(1)
-		var res restoreResult
-		// Another test may listen at the recorded address.
-		clitest.ReadJSON(t, good(t, append(restore, "--force", "--json")...), &res)
-		if b := res.Backup; b.ChainID != "mine" || b.To != 3 {
-			t.Errorf("%s: %+v", archive, b)
-		}
-		good(t, next.on(0, "config check --local")...)
+		s.good(append(restore, "--force", "listener")...) // another test may listen at the recorded address
+		s.good(next.on(0, "config check --local")...)
 	}
 }
 
-// writeBackups creates a directory with two backups of three payments, and their key.
-func writeBackups(t *testing.T, dir string) {
+// writeBackup creates a directory with a backup of three payments, and its key.
+func writeBackup(t *testing.T, dir string) {
 	t.Helper()
 	s := newSite(t, 1)
-	s.must(os.Mkdir(dir, 0o755))
-	s.set(0, "state.checkpoint_blocks", "2")
 	s.start()
 	for range 3 {
 		s.pay()
 	}
-	for name, command := range map[string]string{"blocks": "backup", "state": "backup --state"} {
-		s.store = t.TempDir()
-		s.set(0, "backup.to", s.store)
-		good(t, s.on(0, command)...)
-		files, err := filepath.Glob(filepath.Join(s.store, "*.backup"))
-		s.must(err)
-		s.copySecret(files[0], filepath.Join(dir, name+".backup"))
-	}
+	s.backUp(0)
+	s.must(os.CopyFS(dir, os.DirFS(s.store)))
 	s.copySecret(s.key, filepath.Join(dir, "test.key"))
 }
 

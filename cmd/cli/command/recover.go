@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,7 +23,6 @@ import (
 	"github.com/baton-ha/baton/node/admin/operator"
 	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -188,7 +186,6 @@ func writeBranch(b *strings.Builder, name string, common block.Height, br *recov
 func newRecoverStartCmd(p *Program) *cobra.Command {
 	var (
 		decision    decisionFlags
-		bucket      bucketFlags
 		o           recovery.Options
 		from, force []string
 		genesisHash string
@@ -209,8 +206,8 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			"ID.recovery.txt in state_dir.\n\n" +
 			"--restored takes the chain and the old addresses from the directory that `baton restore` has\n" +
 			"written. It refuses if this node, or one that answers, has the directories of an old cluster.\n\n" +
-			"--from adds the blocks of another source: the data directory of a stopped node or replica, a file\n" +
-			"of `baton block export`, or s3://BUCKET/PREFIX. " + bucketHelp,
+			"--from adds the blocks of another source: the data directory of a stopped node or replica, or a\n" +
+			"file of `baton block export`.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			files, cfg, err := decision.open(p)
 			if err == nil && genesisHash != "" {
@@ -230,7 +227,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 				from = append([]string{filepath.Join(restored, restoredChain)}, from...)
 			}
 			for _, name := range from {
-				source, closer, err := openSource(cmd, name, &bucket, decision.config)
+				source, closer, err := openSource(name)
 				if err != nil {
 					return fmt.Errorf("--from: %w", err)
 				}
@@ -251,11 +248,9 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 		},
 	}
 	decision.add(cmd)
-	bucket.add(cmd, p)
 	cmd.Flags().StringSliceVar(&o.Lost, "lost", nil, "ids of the members whose machines are lost for good")
 	cmd.Flags().StringVar(&restored, "restored", "", "directory of baton restore")
-	cmd.Flags().StringArrayVar(&from, "from", nil,
-		"data directory, exported file or s3://BUCKET/PREFIX; may be repeated")
+	cmd.Flags().StringArrayVar(&from, "from", nil, "data directory or exported file; may be repeated")
 	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
 		"hash of block 0, for a program without the chain's first version")
 	cmd.Flags().StringSliceVar(&force, "force", nil,
@@ -277,13 +272,7 @@ func parseForce(names []string) (f recovery.Force, err error) {
 }
 
 // openSource opens the value of a flag --from.
-func openSource(
-	cmd *cobra.Command, name string, bucket *bucketFlags, config string,
-) (recovery.Source, io.Closer, error) {
-	if settings.IsBucketURL(name) {
-		objects, err := bucket.open(cmd, name, config)
-		return recovery.Source{Name: name, Objects: objects}, http.NoBody, err
-	}
+func openSource(name string) (recovery.Source, io.Closer, error) {
 	if info, err := os.Stat(name); err != nil || !info.IsDir() {
 		file, err := os.Open(name)
 		return recovery.Source{Name: name, Archive: file}, file, err

@@ -37,20 +37,7 @@ func crashedDir(t *testing.T, host string) (conf, data, crashed string) {
 	crashed = filepath.Join(dir, "crashed")
 	file := filepath.Join(dir, "two.baton")
 	good(t, "block", "export", "--config", conf, "--out", file, "--to", "2")
-	// The refused export leaves the two blocks, and a longer one replaces a shorter one.
-	clitest.MustHave(t, refused(t, "block", "export", "--config", conf, "--out", file, "--to", "1"), "is not replaced")
-	link, pipe := file+".link", file+".pipe"
-	if err := errors.Join(os.Symlink(file, link), syscall.Mkfifo(pipe, 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	clitest.MustHave(t, refused(t, "block", "export", "--config", conf, "--out", pipe), "not a regular file")
-	good(t, "block", "export", "--config", conf, "--out", link, "--to", "2")
-	if _, err := os.Readlink(link); err != nil {
-		t.Errorf("the export has replaced the link: %v", err)
-	}
-	for _, to := range []string{"1", "2"} {
-		good(t, "block", "export", "--config", conf, "--out", file+".growing", "--to", to)
-	}
+	clitest.MustHave(t, refused(t, "block", "export", "--config", conf, "--out", file, "--to", "1"), "name a new file")
 	good(t, "block", "import", "--config", conf, "--in", file, "--data-dir", crashed)
 	from, errFrom := blockstore.OpenReader(nil, data)
 	to, errTo := blockstore.Open(blockstore.Options{Dir: crashed})

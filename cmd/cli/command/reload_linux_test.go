@@ -212,7 +212,7 @@ func TestReloadAppliesAllReloadableKeys(t *testing.T) {
 	until(t, []string{"reload", "--config", conf}, "nothing changed")
 
 	writeCertificate(t, dir, "new")
-	_, recipient := config.NewBackupKey()
+	_, recipient := config.NewBackupKey([32]byte{})
 	token := good(t, "token", "issue", "--name", "a", "--scopes", "read", "--out", filepath.Join(dir, "a"))
 	for name, text := range map[string]string{"tokens": token, "keys/gossip.key": good(t, "key", "gossip")} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {

@@ -73,7 +73,7 @@ func newRoot(p *Program) *cobra.Command {
 		newVersionCmd(p),
 		flagset.Group("key", "Create, encrypt and replace keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p),
-			newKeyBackupCmd()),
+			newKeyBackupCmd(p)),
 	)
 	addTo(root, GroupAdministration, newStatusCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p),
 		newReloadCmd(p), newBackupCmd(p),

@@ -201,7 +201,6 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		cfg.Supervisor = parent // no transaction ends or blocks the built-in ledger
 	}
 	if !files.Config.Replica() {
-		metrics = append(metrics, backupMetric(files.Config))
 		if err := os.MkdirAll(cfg.StateDir, 0o700); err != nil {
 			return fmt.Errorf("state_dir: %w", err)
 		}

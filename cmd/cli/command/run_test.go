@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/operator"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -41,11 +41,15 @@ type running struct {
 
 func start(t *testing.T, configFile string, flags ...string) *running {
 	t.Helper()
+	return startProgram(t, batonProgram(), configFile, flags...)
+}
+
+func startProgram(t *testing.T, p *Program, configFile string, flags ...string) *running {
+	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &running{stop: cancel, code: make(chan int, 1)}
 	go func() {
-		r.code <- batonProgram().Execute(ctx, append([]string{"run", "--config", configFile}, flags...),
-			&bytes.Buffer{}, &r.stderr)
+		r.code <- p.Execute(ctx, append([]string{"run", "--config", configFile}, flags...), &bytes.Buffer{}, &r.stderr)
 	}()
 	t.Cleanup(cancel)
 	return r
@@ -89,16 +93,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 		}
 	}
 	clitest.MustHave(t, refused(t, "block", "import", "--in", live, "--config", conf), "in use")
-	zero, err := runningGenesis(t.Context(), filepath.Join(dir, "node1/data"))
-	if files, openErr := batonProgram().Open(conf); err == nil && openErr == nil {
-		var want block.Hash
-		if want, err = batonProgram().GenesisHash(files.Genesis); zero != want {
-			t.Errorf("the node says that block 0 is %v, want %v", zero, want)
-		}
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	zero := awaitStatus(t, url, "the node answers", func(api.Status) bool { return true }).Genesis
 
 	// A second node with the same directory fails with one line.
 	clitest.MustHave(t, refused(t, "run", "--config", conf), filepath.Join(dir, "node1/data"), "in use")

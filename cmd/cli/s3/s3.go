@@ -1,11 +1,9 @@
-// Package s3 is the module with which `block export`, `block import` and `recover` use s3:// URLs.
+// Package s3 is the module with which backups and restores use s3:// URLs.
 package s3
 
 import (
-	"github.com/rs/zerolog"
-
 	"github.com/baton-ha/baton/cmd/cli/command"
-	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/backup"
 	"github.com/baton-ha/baton/node/modules/s3"
 	"github.com/baton-ha/baton/node/settings"
 )
@@ -19,8 +17,8 @@ var _ command.ObjectStore = Module{}
 func (Module) Name() string { return "s3" }
 
 // OpenBucket implements [command.ObjectStore].
-func (Module) OpenBucket(url string, store settings.ObjectStore, log zerolog.Logger) (archive.Objects, error) {
-	bucket, err := s3.Open(url, s3.Options(store), log)
+func (Module) OpenBucket(url string, store settings.ObjectStore) (backup.Place, error) {
+	bucket, err := s3.Open(url, s3.Options(store))
 	if err != nil {
 		return nil, err
 	}

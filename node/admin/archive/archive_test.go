@@ -28,6 +28,8 @@ func pub(k ed25519.PrivateKey) (p chain.PublicKey) {
 
 var processor, user = storetest.Key(1), storetest.Key(2)
 
+var signers = genesis().Signers()
+
 func genesis() *chain.Genesis {
 	return &chain.Genesis{
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),

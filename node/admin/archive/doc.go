@@ -31,14 +31,11 @@
 // directory ([blockstore.ErrImporting]). After that the directory has blocks and a state, but no vote (PROTOCOL.md
 // R26). It joins a cluster, and forms one only through package recovery.
 //
-// # Several files
+// # History
 //
-// A [Set] keeps a chain as several files in an object store ([Objects]), so that a later export adds to an earlier one:
+// A history has old blocks with their events, the newest first. Nobody executes them: a node that has begun with a
+// state stores them below its lowest block, as far as their hashes lead to that block.
 //
-//	GENESIS/blocks-FROM-TO.baton   the blocks of a range, at most about 32 MiB
-//	GENESIS/state-HEIGHT.baton     a block and the state after it
-//
-// GENESIS is the hash of block 0, which separates chains. Heights have 20 digits. Exporters need no lock, because
-// objects are stored atomically and objects of the same name have the same content. The names only decide which object
-// is read next; an object whose content does not match its name is skipped.
+//	history = "baton/history/1\n" zstd(entry... u32 0)
+//	entry   = u32 length || encoded block || signature || u32 length || encoded events (package block), if it has any
 package archive

@@ -31,6 +31,8 @@ type Range struct {
 	// State also exports the state after the first block, so that an import needs no earlier blocks. With From = 0 the
 	// newest stored state is used.
 	State bool
+	// Single ends the export with the block of the state, so that an import executes nothing.
+	Single bool
 }
 
 var (
@@ -38,6 +40,8 @@ var (
 	ErrNothing = errors.New("no final block in that range")
 	// ErrNoState is returned when no state is stored in the range.
 	ErrNoState = errors.New("no state is stored in that range")
+
+	errNotSigned = errors.New("the processor did not sign this block, or it does not link")
 )
 
 // Summary describes an export or an import.
@@ -85,6 +89,9 @@ func newPlan(src Source, r Range) (p plan, err error) {
 		if !found {
 			return p, fmt.Errorf("%w (%d to %d)", ErrNoState, max(p.head.From, base), p.head.To)
 		}
+		if r.Single {
+			p.head.To = p.head.From
+		}
 	case p.head.From < base && r.From > 0:
 		return p, fmt.Errorf("block %d: the first stored block is %d: %w", r.From, base, blockstore.ErrPruned)
 	case p.head.From < base:
@@ -130,10 +137,6 @@ func Export(ctx context.Context, w io.Writer, src Source, signers block.Signers,
 	if err != nil {
 		return Summary{}, fmt.Errorf("export: %w", err)
 	}
-	return p.write(ctx, w, src, signers)
-}
-
-func (p *plan) write(ctx context.Context, w io.Writer, src Source, signers block.Signers) (Summary, error) {
 	enc, err := newEncoder()
 	if err != nil {
 		return Summary{}, fmt.Errorf("export: %w", err)
@@ -143,6 +146,29 @@ func (p *plan) write(ctx context.Context, w io.Writer, src Source, signers block
 		return Summary{Bytes: out.sum.Bytes}, fmt.Errorf("export: %w", err)
 	}
 	return out.sum, nil
+}
+
+// Stream returns a reader of what write writes on another goroutine. The reader ends with the error of write. Close
+// returns when write has returned.
+func Stream(write func(io.Writer) error) io.ReadCloser {
+	in, out := io.Pipe()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		out.CloseWithError(write(out))
+	}()
+	return &stream{in, done}
+}
+
+type stream struct {
+	*io.PipeReader
+	done <-chan struct{}
+}
+
+func (s *stream) Close() error {
+	err := s.PipeReader.Close()
+	<-s.done
+	return err
 }
 
 func (p *plan) copy(ctx context.Context, out *writer, src Source, v verifier) error {
@@ -158,10 +184,7 @@ func (p *plan) copy(ctx context.Context, out *writer, src Source, v verifier) er
 			return err
 		}
 		if !v.accept(f.Block, f.Signature) {
-			return &blockstore.CorruptionError{
-				Op: "export", Height: h,
-				Err: errors.New("the processor did not sign this block, or it does not link"),
-			}
+			return &blockstore.CorruptionError{Op: "export", Height: h, Err: errNotSigned}
 		}
 		if err := out.block(f.Block, f.Signature); err != nil {
 			return err

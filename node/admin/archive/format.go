@@ -259,6 +259,25 @@ func (r *Reader) readFull(b []byte) error {
 	return err
 }
 
+// Count reads the remaining entries, and returns their numbers. It returns an error if the archive is not complete.
+func (r *Reader) Count() (Summary, error) {
+	s := Summary{Header: r.head}
+	for {
+		e, err := r.Next()
+		switch {
+		case errors.Is(err, io.EOF):
+			return s, nil
+		case err != nil:
+			return s, err
+		case e.Block == nil:
+			s.Nodes++
+		default:
+			s.Blocks++
+			s.Transactions += uint64(len(e.Block.Txs))
+		}
+	}
+}
+
 // frame reads the next frame.
 func (r *Reader) frame() error {
 	var head [headBytes]byte

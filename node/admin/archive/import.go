@@ -81,14 +81,6 @@ func (im *Importer) RefuseLost(height block.Height, term uint64) {
 	im.lostTerm = term
 }
 
-// Genesis returns the hash of block 0. It is the one of TrustGenesis while the importer has no block 0.
-func (im *Importer) Genesis() block.Hash {
-	if im.genesis == nil {
-		return im.trusted
-	}
-	return im.genesis.Hash()
-}
-
 func (im *Importer) begin(ctx context.Context) error {
 	tip, hash := im.store.Tip()
 	empty := tip == 0 && hash.IsZero()
@@ -193,10 +185,8 @@ func (im *Importer) load(cp blockstore.Checkpoint) (err error) {
 	return err
 }
 
-// needsState reports whether the importer cannot execute block 1, because the program lacks the chain's first version.
-func (im *Importer) needsState() bool {
-	return im.st == nil || im.Height() == 0 && !im.ex.HasCode(im.st.ChainVersion())
-}
+// State returns the state after the last imported block.
+func (im *Importer) State() *chain.State { return im.st }
 
 // Height returns the height of the last imported block.
 func (im *Importer) Height() block.Height {

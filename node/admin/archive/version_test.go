@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -113,31 +112,12 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 		}
 	}
 
-	// After a failed import the directory has block 0, and its hash is not needed any more. From an object store the
-	// importer takes the state by itself.
-	objects := newBucket()
-	for _, r := range []Range{{}, {State: true}} {
-		if _, err := NewSet(objects, zero, zerolog.Nop()).Export(t.Context(), Pipe(src, signers), signers,
-			r); err != nil {
-			t.Fatal(err)
-		}
+	// After a failed import the directory has block 0, and its hash is not needed any more.
+	fs := vfs.NewMem()
+	if err := run(fs, zero, file(whole)); !errors.Is(err, chain.ErrNoCode) {
+		t.Fatal(err)
 	}
-	for name, read := range map[string]func(*Importer) error{
-		"file": file(newest),
-		"object store": func(im *Importer) error {
-			damaged, err := NewSet(objects, im.Genesis(), zerolog.Nop()).Import(t.Context(), im, false)
-			if len(damaged) > 0 {
-				t.Errorf("damaged objects: %v", damaged)
-			}
-			return err
-		},
-	} {
-		fs := vfs.NewMem()
-		if err := run(fs, zero, file(whole)); !errors.Is(err, chain.ErrNoCode) {
-			t.Fatal(err)
-		}
-		if err := run(fs, block.Hash{}, read); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
+	if err := run(fs, block.Hash{}, file(newest)); err != nil {
+		t.Error(err)
 	}
 }

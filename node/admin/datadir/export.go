@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"os"
 	"path/filepath"
 
@@ -15,11 +14,11 @@ import (
 	"github.com/baton-ha/baton/node/admin/archive"
 )
 
-// ExportFile writes an archive of a range of blocks to the file out. It writes a temporary file, and renames that when
-// it is complete and synced. It replaces an existing file only if the new archive has all its blocks.
+// ExportFile writes an archive of a range of blocks to the new file out. It writes a temporary file, and renames that
+// when it is complete and synced.
 func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (s archive.Summary, err error) {
-	if out, err = regularTarget(out); err != nil {
-		return s, fmt.Errorf("--out: %w", err)
+	if _, err := os.Lstat(out); err == nil {
+		return s, fmt.Errorf("--out: %s exists, and may have blocks that this node lacks: name a new file", out)
 	}
 	f, err := os.CreateTemp(filepath.Dir(out), filepath.Base(out)+".*.part")
 	if err != nil {
@@ -32,46 +31,12 @@ func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (s arc
 	}()
 	s, err = d.export(ctx, f, r)
 	if err == nil {
-		err = checkReplaceable(out, f)
-	}
-	if err == nil {
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return s, err
 	}
 	return s, os.Rename(f.Name(), out)
-}
-
-// regularTarget returns the file that a rename has to replace, so that neither a link nor a device is replaced.
-func regularTarget(path string) (string, error) {
-	if _, err := os.Lstat(path); errors.Is(err, os.ErrNotExist) {
-		return path, nil
-	}
-	info, err := os.Stat(path)
-	if err != nil {
-		return "", err
-	}
-	if !info.Mode().IsRegular() {
-		return "", fmt.Errorf("%s is not a regular file", path)
-	}
-	return filepath.EvalSymlinks(path)
-}
-
-// checkReplaceable returns an error if the file out has anything that the new archive lacks.
-func checkReplaceable(out string, newer io.ReaderAt) error {
-	if info, err := os.Stat(out); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
-		return nil
-	}
-	older, err := os.Open(out)
-	if err != nil {
-		return fmt.Errorf("--out: %w", err)
-	}
-	defer older.Close() //nolint:errcheck // only read from
-	if err := archive.Continues(io.NewSectionReader(newer, 0, math.MaxInt64), older); err != nil {
-		return fmt.Errorf("%s is not replaced: %w; keep it, and give --out another name", out, err)
-	}
-	return nil
 }
 
 // export writes an archive of the directory. If the directory is in use, the running node writes the archive.
@@ -107,20 +72,10 @@ func exportRunning(ctx context.Context, f *os.File, dataDir string, r archive.Ra
 		return archive.Summary{}, err
 	}
 	defer a.Close()
-	s := archive.Summary{Header: a.Header()}
-	for {
-		e, err := a.Next()
-		switch {
-		case errors.Is(err, io.EOF):
-			s.Bytes, err = f.Seek(0, io.SeekCurrent)
-			return s, err
-		case err != nil:
-			return s, fmt.Errorf("the node stopped sending (see its log): %w", err)
-		case e.Block == nil:
-			s.Nodes++
-		default:
-			s.Blocks++
-			s.Transactions += uint64(len(e.Block.Txs))
-		}
+	s, err := a.Count()
+	if err != nil {
+		return s, fmt.Errorf("the node stopped sending (see its log): %w", err)
 	}
+	s.Bytes, err = f.Seek(0, io.SeekCurrent)
+	return s, err
 }

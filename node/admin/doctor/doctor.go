@@ -67,6 +67,7 @@ func Examine(ctx context.Context, n *operator.Node, user string) (*Diagnosis, er
 		d.checkOwnDisk(files.Config)
 	} else {
 		d.checkCluster(ctx, n, files)
+		d.checkBackups(ctx, n)
 	}
 	return d, nil
 }
@@ -152,6 +153,22 @@ func (d *Diagnosis) checkCluster(ctx context.Context, n *operator.Node, files *c
 		d.add(api.LevelWarning, "timing", "the nodes have different election timeouts: see `baton config check`")
 	}
 	d.recommend(files.Config.RaftTiming().MinElection, files.Config.Raftify.Performance)
+}
+
+// checkBackups adds what the members that run know about the backups.
+func (d *Diagnosis) checkBackups(ctx context.Context, n *operator.Node) {
+	c, err := n.ClusterStatus(ctx)
+	if err != nil {
+		return // checkCluster has the finding
+	}
+	for _, m := range c.Members {
+		if p, found := health.Find(m.Problems, api.ReasonBackup); found {
+			d.add(api.LevelWarning, m.ID+" backup", "%s", p.Text)
+		}
+	}
+	if text := health.BackupText(c); text != "" {
+		d.add(api.LevelOK, "backup", "%s", text)
+	}
 }
 
 func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }

@@ -99,6 +99,10 @@ var kinds = []kind{
 	{api.ReasonScheduled, false, 0, "Check the application. `baton message disable` postpones the messages of a type."},
 	{api.ReasonReplica, false, 0, "Run `baton status` on that machine."},
 	{api.ReasonDiskLow, false, 0, "Free space on that disk, or set retention.blocks and restart."},
+	{
+		api.ReasonBackup, false, 0,
+		"Run `baton backup` on that machine, fix what it names, and check `systemctl status baton-backup.timer`.",
+	},
 	{api.ReasonCertificate, false, 0, "Renew api.tls_cert, and run `baton reload`."},
 	{api.ReasonBehind, false, patience, "Wait until the node has caught up."},
 }
@@ -218,6 +222,12 @@ func (m *Monitor) noted(now time.Time) (problems []api.Problem) {
 // Problems returns the problems, the most important one first. They are at most half a second old. The caller must not
 // change the list.
 func (m *Monitor) Problems() []api.Problem { return *m.problems.Load() }
+
+// DiskLow reports whether the disk of the node is low on space, or full.
+func (m *Monitor) DiskLow() bool {
+	_, low := Find(m.Problems(), api.ReasonDiskLow, api.ReasonDiskFull)
+	return low
+}
 
 // CheckNow examines the node at once, because something has changed.
 func (m *Monitor) CheckNow() {

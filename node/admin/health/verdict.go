@@ -307,7 +307,27 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 		facts = append(facts, "a recovery formed this cluster at "+Date(c.RecoveredAt)+
 			"; `baton history` shows which blocks it kept")
 	}
+	if text := BackupText(c); text != "" {
+		facts = append(facts, text)
+	}
 	return append(notes, facts...), problems
+}
+
+// BackupText describes the newest backup that a member knows of, and what the loss of all machines would cost. It
+// returns "" if there is no backup.
+func BackupText(c *api.Cluster) string {
+	var newest api.Backup
+	for _, m := range c.Members {
+		if m.Backup.Time > newest.Time {
+			newest = m.Backup
+		}
+	}
+	if newest.Time == 0 {
+		return ""
+	}
+	age := time.Duration(max(c.Time-newest.Time, 0)) * time.Millisecond
+	return fmt.Sprintf("the newest backup is %s old, and has %v; later blocks at risk: %d", Length(age), newest,
+		max(c.Height, newest.Height)-newest.Height)
 }
 
 // MayStop returns nil if the chain is no worse off while the member id is stopped. The error names the voters that are

@@ -167,6 +167,7 @@ func NodeConfig(files *config.Node) node.Config {
 	cfg.ProcessorKey = files.ProcessorKey
 	cfg.ProcessorKeyFrom = files.ProcessorKeyFrom
 	cfg.UpgradeTo = c.Upgrade.To
+	cfg.BackedUp = c.Backup.To != ""
 	cfg.LeadLast = c.Lead == config.LeadLast
 	cfg.AppSection, cfg.AppKey = json.RawMessage(c.App), files.AppKey
 	cfg.Sections = c.Sections()

@@ -32,7 +32,9 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 	if err != nil {
 		return nil, err
 	}
-	_, err = n.Binary.GenesisHash(files.Genesis) // the application reads its section
+	if files.Config.Sync.GenesisRoot == "" {
+		_, err = n.Binary.GenesisHash(files.Genesis) // the application reads its section
+	}
 	// A replica never begins a chain: it gets block 0 from the processors.
 	if errors.Is(err, chain.ErrNoCode) && !files.Config.HasData() && !files.Config.Replica() {
 		err = fmt.Errorf("%w; so this node can only join others that run the chain", err)

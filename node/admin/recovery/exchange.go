@@ -243,10 +243,10 @@ func (l local) blocks(_ context.Context, from, to block.Height) ([]*block.Block,
 
 // export passes an archive of a range to im.
 func (l local) export(ctx context.Context, of archive.Range, im *archive.Importer) error {
-	r, err := archive.Pipe(l.directory, l.signers())(ctx, of)
-	if err != nil {
+	r := archive.Stream(func(w io.Writer) error {
+		_, err := archive.Export(ctx, w, l.directory, l.signers(), of)
 		return err
-	}
+	})
 	return errors.Join(im.Read(ctx, bufio.NewReader(r)), r.Close())
 }
 

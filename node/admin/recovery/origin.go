@@ -2,7 +2,9 @@ package recovery
 
 import (
 	"context"
+	"crypto/ed25519"
 	"fmt"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/cluster"
@@ -11,11 +13,13 @@ import (
 // Origin describes the cluster that has made a backup. A recovery from that backup asks its addresses (PROTOCOL F6).
 type Origin struct {
 	Genesis block.Hash `json:"genesis"`
-	Cluster block.Hash `json:"cluster"`
 	// Members has the node keys and the revocations.
 	Members cluster.StoredPeers `json:"members"`
 	// Addresses are the peer addresses of the members, and of the earlier clusters of the chain.
 	Addresses []string `json:"addresses"`
+	// Keys are the private processor keys that are not revoked, the newest first. Earlier clusters of the chain
+	// recognize the restored one only by their own keys (PROTOCOL K6).
+	Keys []ed25519.PrivateKey `json:"keys"`
 }
 
 // AskOrigin returns the origin for a backup of the running node.
@@ -25,6 +29,22 @@ func AskOrigin(ctx context.Context, cfg Config) (Origin, error) {
 		return Origin{}, fmt.Errorf("%s at %s: %s", cfg.ID, r.Addr, r.Error)
 	}
 	members, err := cfg.peersFile().Read() // it has the addresses at which the members were reached last
-	addresses := union(r.Status.Addresses, peerAddrs(members))
-	return Origin{Genesis: r.Status.Genesis, Cluster: r.Status.Cluster, Members: members, Addresses: addresses}, err
+	revoked := func(key ed25519.PrivateKey) bool { return cfg.Keys.Revoked(block.KeyOf(key)) }
+	return Origin{
+		Genesis: r.Status.Genesis, Members: members, Addresses: union(r.Status.Addresses, peerAddrs(members)),
+		Keys: slices.DeleteFunc(slices.Clone(cfg.Keys.Keys()), revoked),
+	}, err
+}
+
+// adoptKeys adds the processor keys of an origin to the ring of the first member. The other members fetch them there.
+func (c *Config) adoptKeys(o *Origin) error {
+	for _, key := range slices.Backward(o.Keys) {
+		if len(key) != ed25519.PrivateKeySize {
+			return fmt.Errorf("the origin has a processor key of %d bytes", len(key))
+		}
+		if err := c.Keys.Add(key); err != nil {
+			return fmt.Errorf("store the processor keys of the backup: %w", err)
+		}
+	}
+	return nil
 }

@@ -22,7 +22,6 @@ type Source struct {
 	Name      string
 	Directory *blockstore.Reader
 	Archive   io.Reader
-	Objects   archive.Objects
 }
 
 // explainDamage replaces the usual advice for a damaged directory, which is `reinit`.
@@ -130,22 +129,10 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
 	if s.Directory == nil {
 		return a.importing(ctx, genesis, func(im *archive.Importer) error {
-			if s.Archive != nil {
-				err := im.Read(ctx, bufio.NewReader(s.Archive))
-				if errors.Is(err, archive.ErrGap) {
-					return fmt.Errorf("%w: name an archive with the blocks in between; or else, for an archive with a "+
-						"state, move this directory away, keep it, and run `recover start` with that archive first",
-						err)
-				}
-				return err
-			}
-			set := archive.NewSet(s.Objects, im.Genesis(), a.cfg.Logger)
-			if _, err := set.Import(ctx, im, false); err != nil {
-				return err
-			}
-			end, err := set.End(ctx)
-			if end > im.Height() {
-				return unlinked(end, im.Height())
+			err := im.Read(ctx, bufio.NewReader(s.Archive))
+			if errors.Is(err, archive.ErrGap) {
+				return fmt.Errorf("%w: name an archive with the blocks in between; or else, for an archive with a "+
+					"state, move this directory away, keep it, and run `recover start` with that archive first", err)
 			}
 			return err
 		})
@@ -203,7 +190,9 @@ func (a *Agent) adoptFinal(ctx context.Context, own, other *NodeStatus, from loc
 		return nil
 	}
 	if own.Final.Height > 0 && other.Base > own.Final.Height+1 {
-		return unlinked(other.Final.Height, own.Final.Height)
+		// Its state does not replace the directory, because nothing shows that both have one history.
+		return fmt.Errorf("it ends with block %d, but lacks blocks that link it to block %d of this directory: move "+
+			"this directory away, keep it, and run `recover start` again", other.Final.Height, own.Final.Height)
 	}
 	return a.importing(ctx, other.Genesis, func(im *archive.Importer) error {
 		if other.Final.Height == 0 {
@@ -218,13 +207,6 @@ func (a *Agent) adoptFinal(ctx context.Context, own, other *NodeStatus, from loc
 		}
 		return err
 	})
-}
-
-// unlinked is the error for a longer chain that lacks the blocks above the directory's. Its state does not replace the
-// directory, because nothing shows that both have one history.
-func unlinked(theirs, own block.Height) error {
-	return fmt.Errorf("it ends with block %d, but lacks blocks that link it to block %d of this directory: move this "+
-		"directory away, keep it, and run `recover start` again", theirs, own)
 }
 
 // adopt makes the directory's chain equal to another one, which best has chosen. The blocks above the final ones stay

@@ -108,6 +108,11 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 	}
 
 	// From here on the directory changes, and the checks that had to wait for the sources follow.
+	if o.Origin != nil {
+		if err := a.cfg.adoptKeys(o.Origin); err != nil {
+			return nil, err
+		}
+	}
 	if err := a.prepare(ctx, Intent{Position: own.Position, Addresses: own.Addresses}, o); err != nil {
 		return nil, err
 	}

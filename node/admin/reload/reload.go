@@ -123,6 +123,9 @@ func (r *Reloader) applyToProcessor(n *node.Node, d *difference, next *config.No
 	if d.take("sync.rate") {
 		n.SetSyncRate(cfg.Sync.Rate)
 	}
+	if d.take("backup.to") {
+		n.SetBackedUp(cfg.BackedUp)
+	}
 	if d.take("upgrade.to") {
 		n.SetUpgradeTo(cfg.UpgradeTo)
 	}

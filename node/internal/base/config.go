@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -103,6 +104,8 @@ func (c *Config) NewExecutor() (*chain.Executor, error) {
 	if err != nil {
 		return nil, fmt.Errorf("genesis: %w", err)
 	}
+	root, _ := block.ParseHash(c.Sync.GenesisRoot) // zero if there is none
+	ex.AssumeGenesis(root)
 	return ex, nil
 }
 

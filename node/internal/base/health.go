@@ -3,6 +3,7 @@ package base
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -16,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/internal/execution"
 )
 
 // Examine implements health.Source: it adds the problems that every node can have to those of the head.
@@ -23,7 +25,7 @@ func (b *Base) Examine(now time.Time) []api.Problem {
 	c := b.role.Node.Cluster()
 	problems := slices.Concat(b.role.Health.Examine(now), b.Backend.Examine(now),
 		health.OtherProgram(&c, b.Fingerprints))
-	if err := b.MissingCode(); err != nil {
+	if err := b.MissingCode(); err != nil && !errors.Is(err, execution.ErrNoState) {
 		problems = append(problems, health.NewProblem(api.ReasonCodeMissing, "%v", err))
 	}
 	if err := b.Repairer.Failure(); err != nil {

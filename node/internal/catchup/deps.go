@@ -3,6 +3,7 @@
 //	Installer   decides whether a snapshot is better than blocks, fetches the state and installs it
 //	Backfill    fetches the blocks below an installed snapshot, slowly, as far down as retention keeps them
 //	OldEvents   fetches the application's events of these blocks, which receipts contain
+//	Import      takes both from a backup, if no node has them
 //
 // A node that is only a little behind executes the missing blocks, which the replication protocol fetches.
 //

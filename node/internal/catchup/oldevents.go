@@ -55,19 +55,9 @@ var errNoOlderEvents = errors.New("no other member has the events before the old
 func (o *OldEvents) step(ctx context.Context) (bytes int, err error) {
 	var reached block.Height
 	defer func() { o.reached.Store(uint64(reached)) }()
-	below, oldest, err := o.Store.MissingEvents()
+	below, want, err := o.missingEvents()
 	if err != nil || below == 0 {
 		return 0, err
-	}
-	var want block.Hash
-	if oldest != nil {
-		want = oldest.Previous
-	} else {
-		newest, hash, err := o.Chain.NewestEvents()
-		if err != nil || newest >= below {
-			return 0, err // the store is about to get newer ones
-		}
-		want = hash
 	}
 	if want.IsZero() {
 		return 0, o.Store.PrependEvents(below, nil)
@@ -89,6 +79,23 @@ func (o *OldEvents) step(ctx context.Context) (bytes int, err error) {
 		problem = errors.Join(problem, err)
 	}
 	return 0, problem
+}
+
+// missingEvents returns the height below which events are missing, and the hash of the newest of them. The hash is zero
+// if the chain has no older events. The height is 0 if the store takes no events now.
+func (d *Deps) missingEvents() (below block.Height, want block.Hash, err error) {
+	below, oldest, err := d.Store.MissingEvents()
+	if err != nil || below == 0 {
+		return 0, want, err
+	}
+	if oldest != nil {
+		return below, oldest.Previous, nil
+	}
+	newest, want, err := d.Chain.NewestEvents()
+	if err != nil || newest >= below {
+		return 0, want, err // the store is about to get newer ones
+	}
+	return below, want, nil
 }
 
 // askTimeout is how long a member may take to answer.

@@ -32,6 +32,10 @@ const maxCheckpointQueue = 4
 // requestedEvery is the shortest time between two checkpoints that other nodes have requested.
 const requestedEvery = 2 * time.Second
 
+// pruneEvery is how often a node without new states prunes. A backup or a low disk releases blocks at any time, and a
+// full disk gets no new states.
+const pruneEvery = 10 * time.Second
+
 // offer takes the state after each final block. While other states are being written it skips this one, whose new parts
 // are written with a later state. When too much new state is only in memory, offer waits. The states around a switch to
 // another version are not skipped: observers wait for them (PROTOCOL U4). Without the one after the last old block the
@@ -72,6 +76,8 @@ func (c *checkpointer) run(ctx context.Context) {
 		return
 	}
 	var requested time.Time
+	idle := time.NewTicker(pruneEvery)
+	defer idle.Stop()
 	for {
 		var st *chain.State
 		select {
@@ -82,6 +88,12 @@ func (c *checkpointer) run(ctx context.Context) {
 				continue // the other node asks again
 			}
 			requested = time.Now()
+		case <-idle.C:
+			if err := c.prune(ctx); err != nil {
+				c.cfg.Owner.Fail(err)
+				return
+			}
+			continue
 		case <-ctx.Done():
 			return
 		}
@@ -127,7 +139,7 @@ func (c *checkpointer) prune(ctx context.Context) error {
 			return err
 		}
 	}
-	for more := keep.Blocks > 0; more && mayGoOn(); {
+	for more := keep.Blocks > 0; more && mayGoOn() && c.final.exports.Load() == 0; {
 		var err error
 		if more, err = c.pruneBlocks(); c.cfg.Repairer.Report(err) {
 			return nil // the next checkpoint continues
@@ -152,6 +164,11 @@ func (c *checkpointer) pruneBlocks() (more bool, err error) {
 	lowest := keep.LowestBlock(st.Height())
 	if needed := c.final.needed.Load(); needed != nil {
 		lowest = min(lowest, *needed)
+	}
+	if c.cfg.Backups != nil {
+		if unsaved, found := c.cfg.Backups.Awaited(); found {
+			lowest = min(lowest, unsaved)
+		}
 	}
 	return c.cfg.Store.PruneBlocks(lowest, receipts)
 }

@@ -71,6 +71,8 @@ type Config struct {
 	Cluster Cluster
 	// Disk may be nil if there is always room.
 	Disk Disk
+	// Backups may be nil if no block has to wait for a backup.
+	Backups Backups
 	// Speed may be nil if all members are near.
 	Speed Speed
 }
@@ -87,6 +89,12 @@ type Speed interface {
 type Disk interface {
 	// NoSpace reports whether it lacks room for new blocks.
 	NoSpace() bool
+}
+
+// Backups are those of a processor: *cluster.Backups.
+type Backups interface {
+	// Awaited returns the lowest block that must not be pruned before a backup has it, and false if there is none.
+	Awaited() (block.Height, bool)
 }
 
 // Cluster is the cluster that this node leads: *node.Node.

@@ -22,6 +22,7 @@ type FinalChain struct {
 	store       *blockstore.Store
 	genesis     *block.Block
 	holds       atomic.Int64                 // readers of stored states
+	exports     atomic.Int64                 // readers of ranges of blocks
 	needed      atomic.Pointer[block.Height] // see KeepBlocksAbove
 	stateWanted chan struct{}                // holds one element while a checkpoint is requested
 
@@ -303,6 +304,12 @@ func (f *FinalChain) NewestEvents() (block.Height, block.Hash, error) {
 func (f *FinalChain) HoldStates() (release func()) {
 	f.holds.Add(1)
 	return sync.OnceFunc(func() { f.holds.Add(-1) })
+}
+
+// HoldBlocks is HoldStates for the stored blocks.
+func (f *FinalChain) HoldBlocks() (release func()) {
+	f.exports.Add(1)
+	return sync.OnceFunc(func() { f.exports.Add(-1) })
 }
 
 // StoreState requests a checkpoint of the newest final state, for a node that cannot reproduce a block (PROTOCOL A2).

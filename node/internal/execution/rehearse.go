@@ -136,7 +136,9 @@ func (e *Engine) rehearsalStart(end *chain.State, blocks block.Height) (*chain.S
 	}
 	if last == 0 && end.Height() <= blocks && store.Base() <= 1 {
 		_, st, err := e.cfg.Executor.Genesis(store, merkle.WithCacheBytes(rehearsalCache))
-		return st, err
+		if err != nil || !st.Adopted() {
+			return st, err
+		}
 	}
 	for _, cp := range all {
 		if cp.Height > last && cp.Height+blocks >= end.Height() && cp.Height+1 >= store.Base() &&

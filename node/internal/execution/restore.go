@@ -205,8 +205,7 @@ func restoreGenesis(cfg *Config, opts []merkle.Option) (*block.Block, *chain.Sta
 		}
 	}
 	genesis, st, err := ex.Genesis(store, opts...)
-	adopted := errors.Is(err, chain.ErrNoCode)
-	if adopted {
+	if errors.Is(err, chain.ErrNoCode) {
 		genesis, st, err = adoptGenesis(cfg)
 	}
 	if err != nil {
@@ -225,7 +224,7 @@ func restoreGenesis(cfg *Config, opts []merkle.Option) (*block.Block, *chain.Sta
 		return nil, nil, fmt.Errorf("%w: its genesis is %v, the genesis file's is %v", ErrWrongChain, have,
 			genesis.Hash())
 	}
-	if !stored && !adopted {
+	if !stored && !st.Adopted() {
 		if _, err := store.SaveState(context.Background(), st.Map(), 0, genesis.Hash()); err != nil {
 			return nil, nil, fmt.Errorf("store state of genesis: %w", err)
 		}

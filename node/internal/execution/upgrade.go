@@ -34,10 +34,16 @@ func (e *Engine) Initiate(p *chain.Proposal) {
 	e.signal()
 }
 
+// ErrNoState is returned by [MissingCode] while a node with sync.genesis_root waits for its first state.
+var ErrNoState = errors.New("this node has not fetched a state yet")
+
 // MissingCode returns why this node cannot execute the block after a state, nil if it can.
 func MissingCode(ex *chain.Executor, st *chain.State) error {
-	if ex.HasCode(st.ChainVersion()) {
+	if ex.CanExecute(st) {
 		return nil
+	}
+	if ex.HasCode(st.ChainVersion()) {
+		return ErrNoState
 	}
 	if ex.Observes(st) {
 		return fmt.Errorf("this node observes: the chain runs %s, this program has only %s", st.ChainVersion(),
@@ -83,7 +89,7 @@ func (e *Engine) CodeAfter(h block.Hash) replication.NextCode {
 	if st == nil {
 		return replication.NextCode{}
 	}
-	return replication.NextCode{Missing: !e.cfg.Executor.HasCode(st.ChainVersion()), Since: st.LastSwitch()}
+	return replication.NextCode{Missing: !e.cfg.Executor.CanExecute(st), Since: st.LastSwitch()}
 }
 
 // buildUpgrade builds the two blocks of a switch, which have one transaction of this leader each: the last one of the

@@ -12,22 +12,65 @@ import (
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
-// Export writes an archive of final blocks, and with state set the state of the first one, see package archive. No
-// stored state is pruned in the meantime. Without a range it first stores the newest state, so that an import has to
-// execute next to nothing.
+// Export writes an archive of final blocks, and with state set the state of the first one, see package archive. Without
+// a range it first stores the newest state, so that an import has to execute next to nothing.
 func (r *Reader) Export(ctx context.Context, w io.Writer, from, to block.Height, state bool) error {
-	for h := r.cfg.Final.Height(); state && from == 0 && to == 0; {
-		if cp, _ := r.cfg.Store.Checkpoint(); cp.Height >= h {
-			break
+	if state && from == 0 && to == 0 {
+		if err := r.storeState(ctx, r.cfg.Final.Height()); err != nil {
+			return err
 		}
-		if r.cfg.Final.StoreState(); !wait.Sleep(ctx, indexRetry) {
+	}
+	return r.export(ctx, w, archive.Range{From: from, To: to, State: state})
+}
+
+// ExportState writes an archive with one block and the state after it. That state includes everything that was final on
+// any node before the call.
+func (r *Reader) ExportState(ctx context.Context, w io.Writer) error {
+	st, err := r.ConsistentState(ctx)
+	if err != nil {
+		return err
+	}
+	if st.Height() == 0 {
+		return api.NotFound("the chain has no block yet")
+	}
+	// A later state, whose signature may not be stored yet, must not displace this one.
+	defer r.cfg.Final.HoldStates()()
+	if err := r.storeState(ctx, st.Height()); err != nil {
+		return err
+	}
+	return r.export(ctx, w, archive.Range{State: true, Single: true})
+}
+
+// ExportHistory writes the final blocks of a range with their events, see [archive.ExportHistory].
+func (r *Reader) ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error {
+	defer r.cfg.Final.HoldBlocks()()
+	err := archive.ExportHistory(ctx, w, r.cfg.Store, r.Signers(), blocks.From, blocks.To)
+	r.cfg.Repairer.Report(err) // the next export finds the damage repaired
+	return err
+}
+
+// storeState returns when the store has a state of at least a height, and the signature of its block.
+func (r *Reader) storeState(ctx context.Context, h block.Height) error {
+	for {
+		cp, _ := r.cfg.Store.Checkpoint()
+		if signed, _ := r.cfg.Store.SignerRecord(); cp.Height >= h && signed >= cp.Height {
+			return nil
+		}
+		if cp.Height < h {
+			r.cfg.Final.StoreState()
+		}
+		if !wait.Sleep(ctx, indexRetry) {
 			return ctx.Err()
 		}
 	}
-	if state {
+}
+
+func (r *Reader) export(ctx context.Context, w io.Writer, of archive.Range) error {
+	defer r.cfg.Final.HoldBlocks()()
+	if of.State {
 		defer r.cfg.Final.HoldStates()()
 	}
-	written, err := archive.Export(ctx, w, r.cfg.Store, r.Signers(), archive.Range{From: from, To: to, State: state})
+	written, err := archive.Export(ctx, w, r.cfg.Store, r.Signers(), of)
 	r.cfg.Repairer.Report(err) // the next export finds the damage repaired
 	switch {
 	case err == nil || written.Bytes > 0:

@@ -63,6 +63,14 @@ func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 			method: http.MethodGet, path: "/export", pool: fairshare.NewPool(1), handle: a.getExport,
 			params: []param{{name: "from"}, {name: "to"}, {name: "state"}},
 		},
+		{method: http.MethodGet, path: "/backup", handle: a.getBackup},
+		{method: http.MethodPost, path: "/backup", handle: a.postBackup},
+		{method: http.MethodGet, path: "/backup/state", handle: a.getBackupState},
+		{
+			method: http.MethodGet, path: "/history", handle: a.getHistory,
+			params: []param{{name: "from"}, {name: "to"}},
+		},
+		{method: http.MethodPost, path: "/history", pool: fairshare.NewPool(1), handle: a.postHistory},
 	})
 	a.http = newSocketServer(a.router, log)
 	return a

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"fmt"
+	"io"
 	"net/http"
 	"runtime/pprof"
 	"runtime/trace"
@@ -26,9 +27,16 @@ func (a *Admin) getExport(w http.ResponseWriter, r *http.Request) error {
 	if err := cmp.Or(badFrom, badTo); err != nil {
 		return err
 	}
+	return a.stream(w, func(out io.Writer) error {
+		return a.backend.Export(r.Context(), out, from, to, query.Get("state") == "1")
+	})
+}
+
+// stream sends a long answer.
+func (a *Admin) stream(w http.ResponseWriter, write func(io.Writer) error) error {
 	buf := bufio.NewWriterSize(&deadlineWriter{w}, 1<<20)
 	w.Header().Set("Content-Type", "application/octet-stream")
-	err := a.backend.Export(r.Context(), buf, from, to, query.Get("state") == "1")
+	err := write(buf)
 	if err == nil {
 		err = buf.Flush()
 	}

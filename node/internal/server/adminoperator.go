@@ -11,6 +11,7 @@ import (
 
 // Operator is an [AdminBackend] that is a member of the cluster. Its methods are called concurrently.
 type Operator interface {
+	Backups
 	// Inspect asks this node and all its peers about a topic. It returns within half a minute.
 	Inspect(ctx context.Context, topic api.Topic) []api.Inspection
 	// Pause stops the automatic changes of the members for a time; 0 resumes them. It may be called on any node, and

@@ -327,14 +327,14 @@ func (t *Tracker) Finalized(b *block.Block) {
 // U12). A node that observes installs the state after each upgrade message at once (U4).
 func (t *Tracker) canAnswer(tx *chain.Tx, st *chain.State) bool {
 	ex := t.cfg.Executor
-	return ex.HasCode(st.ChainVersion()) || tx.Upgrade() != nil && ex.Observes(st)
+	return ex.CanExecute(st) || tx.Upgrade() != nil && ex.Observes(st)
 }
 
 // leaveToOthers gives all transactions up when the chain has switched to a version that this program lacks. Their
 // clients repeat them at other nodes (PROTOCOL U12).
 func (t *Tracker) leaveToOthers() {
 	st := t.cfg.Chain.State()
-	if t.cfg.Executor.HasCode(st.ChainVersion()) {
+	if t.cfg.Executor.CanExecute(st) {
 		return
 	}
 	t.mu.Lock()

@@ -8,14 +8,16 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/settings"
 )
 
-// partBytes is the size of the parts of an upload, and the memory that an upload needs.
-const partBytes = 16 << 20
+const (
+	// partBytes is the size of the parts of an upload, and the memory that an upload needs.
+	partBytes = 16 << 20
+	// maxNames bounds the entries of one directory.
+	maxNames = 1 << 20
+)
 
 // Bucket gives access to the objects of a bucket whose keys start with a prefix. It is safe for concurrent use.
 type Bucket struct {
@@ -24,14 +26,12 @@ type Bucket struct {
 	partBytes      uint64
 }
 
-var _ archive.Objects = (*Bucket)(nil)
-
-// Open returns the bucket of s3://BUCKET/PREFIX. It sends no request. Failed requests are logged to log.
-func Open(url string, o Options, log zerolog.Logger) (*Bucket, error) {
-	return open(url, o, log, idleTimeout, partBytes)
+// Open returns the bucket of s3://BUCKET/PREFIX. It sends no request.
+func Open(url string, o Options) (*Bucket, error) {
+	return open(url, o, idleTimeout, partBytes)
 }
 
-func open(url string, o Options, log zerolog.Logger, idle time.Duration, partBytes int64) (*Bucket, error) {
+func open(url string, o Options, idle time.Duration, partBytes int64) (*Bucket, error) {
 	bucket, prefix, err := parseURL(url)
 	if err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ func open(url string, o Options, log zerolog.Logger, idle time.Duration, partByt
 		return nil, err
 	}
 	api, err := minio.NewCore(host, &minio.Options{
-		Creds: creds, Secure: secure, Region: o.region(), Transport: newTransport(o.CA, idle, log),
+		Creds: creds, Secure: secure, Region: o.region(), Transport: newTransport(o.CA, idle),
 		UploadLimits: &minio.UploadLimits{MinPartSize: min(partBytes, 5<<20)},
 	})
 	if err != nil {
@@ -57,32 +57,34 @@ func open(url string, o Options, log zerolog.Logger, idle time.Duration, partByt
 	return &Bucket{api: api, bucket: bucket, prefix: prefix, partBytes: uint64(partBytes)}, nil
 }
 
-// List implements [archive.Objects].
-func (b *Bucket) List(ctx context.Context, prefix string, each func(name string) error) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // ends the listing if each returns an error
-	for o := range b.api.Client.ListObjects(ctx, b.bucket,
-		minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true}) {
+// List implements backup.Place.
+func (b *Bucket) List(ctx context.Context, dir string) (names []string, err error) {
+	prefix := b.prefix
+	if dir != "" {
+		prefix += dir + "/"
+	}
+	for o := range b.api.Client.ListObjectsIter(ctx, b.bucket, minio.ListObjectsOptions{Prefix: prefix}) {
 		if o.Err != nil {
-			return fmt.Errorf("list s3://%s/%s: %w", b.bucket, b.prefix, o.Err)
+			return nil, fmt.Errorf("list s3://%s/%s: %w", b.bucket, prefix, o.Err)
 		}
-		if name, ok := strings.CutPrefix(o.Key, b.prefix); ok {
-			if err := each(name); err != nil {
-				return err
-			}
+		if len(names) == maxNames {
+			return nil, fmt.Errorf("s3://%s/%s has more than %d entries", b.bucket, prefix, maxNames)
+		}
+		if name, ok := strings.CutPrefix(o.Key, prefix); ok && name != "" {
+			names = append(names, strings.TrimSuffix(name, "/"))
 		}
 	}
-	return ctx.Err()
+	return names, ctx.Err()
 }
 
-// Put implements [archive.Objects]. It holds one part in memory.
-func (b *Bucket) Put(ctx context.Context, name string, r io.Reader) (int64, error) {
-	info, err := b.api.Client.PutObject(ctx, b.bucket, b.prefix+name, source{r}, -1,
+// Put implements backup.Place. It holds one part in memory.
+func (b *Bucket) Put(ctx context.Context, name string, r io.Reader) error {
+	_, err := b.api.Client.PutObject(ctx, b.bucket, b.prefix+name, source{r}, -1,
 		minio.PutObjectOptions{PartSize: b.partBytes, SendContentMd5: true})
-	return info.Size, err
+	return err
 }
 
-// Delete implements [archive.Objects].
+// Delete implements backup.Place.
 func (b *Bucket) Delete(ctx context.Context, name string) error {
 	return b.api.RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{})
 }

@@ -24,9 +24,6 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/rs/zerolog"
-
-	"github.com/baton-ha/baton/node/admin/archive"
 )
 
 func TestMain(m *testing.M) {
@@ -190,7 +187,7 @@ func start(t *testing.T, s *store, idle time.Duration) *Bucket {
 	t.Cleanup(server.Close)
 	o := Options{Endpoint: server.URL, AccessKey: "me", SecretKey: "s", CA: x509.NewCertPool()}
 	o.CA.AddCert(server.Certificate())
-	b, err := open("s3://bucket/some/where", o, zerolog.Nop(), idle, 1000)
+	b, err := open("s3://bucket/some/where", o, idle, 1000)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -220,8 +217,8 @@ func TestObjects(t *testing.T) {
 	b := start(t, s, idleTimeout)
 	for _, n := range []int{0, 1, 999, 1000, 1001, 2000, 4321} {
 		name := "x/" + strconv.Itoa(n)
-		if got, err := b.Put(t.Context(), name, bytes.NewReader(content(n))); err != nil || got != int64(n) {
-			t.Fatalf("%d: %d %v", n, got, err)
+		if err := b.Put(t.Context(), name, bytes.NewReader(content(n))); err != nil {
+			t.Fatalf("%d: %v", n, err)
 		}
 		if !bytes.Equal(s.objects["some/where/"+name], content(n)) {
 			t.Errorf("%d bytes: another content is stored", n)
@@ -234,18 +231,10 @@ func TestObjects(t *testing.T) {
 		t.Errorf("unfinished uploads: %v", s.parts)
 	}
 	s.objects["some/whereelse"], s.page = nil, 2
-	var names []string
-	if err := b.List(t.Context(), "x/", func(name string) error {
-		names = append(names, name)
-		return nil
-	}); err != nil || len(names) != 7 {
+	if names, err := b.List(t.Context(), "x"); err != nil || len(names) != 7 || names[0] != "0" {
 		t.Errorf("%q %v", names, err)
 	}
-	stop := errors.New("enough")
-	if err := b.List(t.Context(), "", func(string) error { return stop }); !errors.Is(err, stop) {
-		t.Error(err)
-	}
-	if _, err := read(t, b, "x/none"); !errors.Is(err, archive.ErrChanged) {
+	if _, err := read(t, b, "x/none"); !errors.Is(err, errChanged) {
 		t.Errorf("deleted: %v", err)
 	}
 }
@@ -256,7 +245,7 @@ func TestSourceFails(t *testing.T) {
 	b := start(t, s, idleTimeout)
 	for _, why := range []error{errors.New("cut"), io.ErrUnexpectedEOF, fmt.Errorf("wrapped: %w", io.EOF)} {
 		for _, n := range []int{0, 500, 1000, 1700, 3000} {
-			if _, err := b.Put(t.Context(), "x",
+			if err := b.Put(t.Context(), "x",
 				io.MultiReader(bytes.NewReader(content(n)), broken{why})); !errors.Is(err, why) {
 				t.Errorf("%v after %d: %v", why, n, err)
 			}
@@ -305,7 +294,7 @@ func TestFaults(t *testing.T) {
 						fail(w, r)
 						return true
 					}
-					_, err := b.Put(t.Context(), "x", bytes.NewReader(content(n)))
+					err := b.Put(t.Context(), "x", bytes.NewReader(content(n)))
 					var (
 						object   []byte
 						there    bool
@@ -343,7 +332,7 @@ func TestPermanentErrors(t *testing.T) {
 			answer(w, want, code)
 			return true
 		}
-		err := b.List(t.Context(), "", func(string) error { return nil })
+		_, err := b.List(t.Context(), "")
 		if statusOf(err) != want || len(s.requests) != 1 {
 			t.Errorf("%s: %v after %v", code, err, s.requests)
 		}
@@ -364,7 +353,7 @@ func TestLostAnswer(t *testing.T) {
 		hangUp(w)
 		return true
 	}
-	_, err := b.Put(t.Context(), "x", bytes.NewReader(content(2500)))
+	err := b.Put(t.Context(), "x", bytes.NewReader(content(2500)))
 	s.inspect(func() {
 		if !lost || !bytes.Equal(s.objects["some/where/x"], content(2500)) {
 			t.Errorf("the object is not whole: %v", err)
@@ -427,7 +416,7 @@ func TestReadResumes(t *testing.T) {
 			return true
 		}
 	})
-	if got, err := read(t, b, "x"); !errors.Is(err, archive.ErrChanged) || !bytes.Equal(got, data[:300]) {
+	if got, err := read(t, b, "x"); !errors.Is(err, errChanged) || !bytes.Equal(got, data[:300]) {
 		t.Errorf("replaced: %d bytes, %v", len(got), err)
 	}
 }
@@ -449,7 +438,7 @@ func TestSilence(t *testing.T) {
 		}
 		return false
 	}
-	if _, err := b.Put(t.Context(), "x", bytes.NewReader(content(10))); err != nil || first {
+	if err := b.Put(t.Context(), "x", bytes.NewReader(content(10))); err != nil || first {
 		t.Error(err)
 	}
 }
@@ -465,7 +454,7 @@ func TestEndlessAnswer(t *testing.T) {
 		}
 		return true
 	}
-	if err := b.List(t.Context(), "", func(string) error { return nil }); !errors.Is(err, errAnswerTooLong) {
+	if _, err := b.List(t.Context(), ""); !errors.Is(err, errAnswerTooLong) {
 		t.Error(err)
 	}
 }
@@ -483,7 +472,7 @@ func TestCancel(t *testing.T) {
 		}
 		return false
 	}
-	_, err := b.Put(ctx, "x", bytes.NewReader(content(2500)))
+	err := b.Put(ctx, "x", bytes.NewReader(content(2500)))
 	s.inspect(func() {
 		if err == nil || len(s.objects) > 0 || len(s.parts) > 0 {
 			t.Errorf("%v, %v", err, s.requests)
@@ -496,7 +485,7 @@ func TestOptions(t *testing.T) {
 		"", "s3://", "s3:///x", "s3://B", "http://bucket/x", "s3://bucket/../x",
 		"s3://bucket/a//b", "s3://bucket/a b", "s3://a..b/x",
 	} {
-		if _, err := Open(url, Options{AccessKey: "a", SecretKey: "b"}, zerolog.Nop()); err == nil {
+		if _, err := Open(url, Options{AccessKey: "a", SecretKey: "b"}); err == nil {
 			t.Errorf("%q is accepted", url)
 		}
 	}
@@ -504,7 +493,7 @@ func TestOptions(t *testing.T) {
 		"ftp://x", "https://", "https://user:pass@host", "https://host/path",
 		"https://host?x=1", "https://ho st",
 	} {
-		_, err := Open("s3://bucket/x", Options{Endpoint: endpoint, AccessKey: "a", SecretKey: "b"}, zerolog.Nop())
+		_, err := Open("s3://bucket/x", Options{Endpoint: endpoint, AccessKey: "a", SecretKey: "b"})
 		if err == nil || strings.Contains(err.Error(), "pass") {
 			t.Errorf("%q: %v", endpoint, err)
 		}
@@ -524,15 +513,15 @@ func TestOptions(t *testing.T) {
 	t.Setenv("AWS_SECRET_KEY", "")
 	t.Setenv("AWS_CONFIG_FILE", t.TempDir()+"/none")
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", t.TempDir()+"/none")
-	if _, err := Open("s3://bucket", Options{}, zerolog.Nop()); !errors.Is(err, ErrNoCredentials) {
+	if _, err := Open("s3://bucket", Options{}); !errors.Is(err, ErrNoCredentials) {
 		t.Errorf("without credentials: %v", err)
 	}
 	t.Setenv("AWS_ACCESS_KEY_ID", "me")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
-	if _, err := Open("s3://bucket", Options{}, zerolog.Nop()); err != nil {
+	if _, err := Open("s3://bucket", Options{}); err != nil {
 		t.Error(err)
 	}
-	if _, err := Open("s3://bucket", Options{Region: "x/y"}, zerolog.Nop()); err == nil {
+	if _, err := Open("s3://bucket", Options{Region: "x/y"}); err == nil {
 		t.Error("a region with a slash")
 	}
 }

@@ -1,6 +1,6 @@
-// Package s3 implements [archive.Objects] on a bucket of an object store with the S3 API.
+// Package s3 implements backup.Place on a bucket of an object store with the S3 API.
 //
-// Package archive verifies every object, so the store is not trusted. Answers other than objects are bounded, and
+// Package backup verifies every object, so the store is not trusted. Answers other than objects are bounded, and
 // redirects are not followed. TLS is used unless the endpoint starts with http://.
 //
 // An object appears whole or not at all, because every upload is a multipart upload. The parts of a killed upload stay

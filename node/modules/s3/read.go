@@ -8,14 +8,14 @@ import (
 	"net/http"
 
 	"github.com/minio/minio-go/v7"
-
-	"github.com/baton-ha/baton/node/admin/archive"
 )
 
 // maxResumes is how often in a row a read resumes without receiving a byte.
 const maxResumes = 5
 
-// Open implements [archive.Objects].
+var errChanged = errors.New("the object does not exist, or was replaced while it was read")
+
+// Open implements backup.Place.
 func (b *Bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
 	o := &object{bucket: b, ctx: ctx, key: b.prefix + name}
 	if err := o.open(); err != nil {
@@ -35,7 +35,7 @@ type object struct {
 	body   io.ReadCloser // nil after a failure
 }
 
-// open requests the object from the current offset on. It returns [archive.ErrChanged] if the object is not the same
+// open requests the object from the current offset on. It returns errChanged if the object is not the same
 // any more.
 func (o *object) open() error {
 	opts := minio.GetObjectOptions{}
@@ -46,7 +46,7 @@ func (o *object) open() error {
 	}
 	body, info, header, err := o.bucket.api.GetObject(o.ctx, o.bucket.bucket, o.key, opts)
 	if status := statusOf(err); status == http.StatusNotFound || status == http.StatusPreconditionFailed {
-		return archive.ErrChanged // the object was listed before
+		return errChanged
 	}
 	if err != nil {
 		return err
@@ -57,7 +57,7 @@ func (o *object) open() error {
 	case o.etag != "" && info.ETag == o.etag &&
 		header.Get("Content-Range") == fmt.Sprintf("bytes %d-%d/%d", o.offset, o.size-1, o.size):
 	default:
-		return errors.Join(archive.ErrChanged, body.Close())
+		return errors.Join(errChanged, body.Close())
 	}
 	o.body = body
 	return nil

@@ -9,8 +9,6 @@ import (
 	"net"
 	"net/http"
 	"time"
-
-	"github.com/rs/zerolog"
 )
 
 const (
@@ -24,9 +22,9 @@ const (
 
 var errAnswerTooLong = errors.New("the store's answer is too long")
 
-func newTransport(ca *x509.CertPool, idle time.Duration, log zerolog.Logger) http.RoundTripper {
+func newTransport(ca *x509.CertPool, idle time.Duration) http.RoundTripper {
 	dialer := &net.Dialer{Timeout: dialTimeout}
-	return &boundedTransport{log: log, next: &http.Transport{
+	return &boundedTransport{next: &http.Transport{
 		Proxy: http.ProxyFromEnvironment,
 		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := dialer.DialContext(ctx, network, addr)
@@ -63,24 +61,16 @@ func (c *idleConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// boundedTransport bounds the length of all answers except objects, which are read as a stream. It logs failed
-// requests.
+// boundedTransport bounds the length of all answers except objects, which are read as a stream.
 type boundedTransport struct {
 	next http.RoundTripper
-	log  zerolog.Logger
 }
 
 // RoundTrip implements http.RoundTripper.
 func (t *boundedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := t.next.RoundTrip(req)
 	if err != nil {
-		t.log.Warn().Err(err).Str("method", req.Method).Str("path",
-			req.URL.Path).Msg("request to the object store failed")
 		return nil, err
-	}
-	if resp.StatusCode >= http.StatusBadRequest {
-		t.log.Warn().Int("status", resp.StatusCode).Str("method", req.Method).Str("path",
-			req.URL.Path).Msg("object store returned an error")
 	}
 	if object := req.Method == http.MethodGet && req.URL.RawQuery == ""; !object {
 		resp.Body = &boundedBody{resp.Body, maxAnswerBytes}

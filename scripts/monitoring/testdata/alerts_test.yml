@@ -190,15 +190,15 @@ tests:
               description: "The reader of its log is too slow, or has ended."
   - interval: 1m
     input_series:
-      - {series: 'baton_backup_timestamp_seconds{job="baton", instance="a"}', values: '0x1000'}
-      - {series: 'baton_backup_timestamp_seconds{job="baton", instance="b"}', values: '3600x930 55800x70'}
+      - {series: 'baton_backup_timestamp_seconds{job="baton", instance="a"}', values: '0x280'}
+      - {series: 'baton_backup_timestamp_seconds{job="baton", instance="b"}', values: '3600x210 12600x70'}
     alert_rule_test:
-      - {alertname: BatonBackupOld, eval_time: 14h}
+      - {alertname: BatonBackupOld, eval_time: 2h}
       - alertname: BatonBackupOld
-        eval_time: 15h
+        eval_time: 3h
         exp_alerts:
           - exp_labels: {job: baton, severity: warning}
             exp_annotations:
-              summary: "baton has no good backup of the last 13 hours"
+              summary: "baton has no good backup of the last hour"
               description: "Read `journalctl -u baton-backup`, or set up backups: see BACKUP.md."
-      - {alertname: BatonBackupOld, eval_time: 16h}
+      - {alertname: BatonBackupOld, eval_time: 4h}

@@ -17,11 +17,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/rs/zerolog"
 	"github.com/versity/versitygw/backend/meta"
 	"github.com/versity/versitygw/backend/posix"
 	"github.com/versity/versitygw/embedgw"
@@ -85,13 +83,12 @@ func putIncomplete(endpoint string) error {
 	}
 	o.CA = x509.NewCertPool()
 	o.CA.AppendCertsFromPEM(ca)
-	b, err := s3.Open("s3://"+bucket+"/cut", o, zerolog.Nop())
+	b, err := s3.Open("s3://"+bucket+"/cut", o)
 	if err != nil {
 		return err
 	}
 	first := io.LimitReader(rand.Reader, 40<<20)
-	_, err = b.Put(context.Background(), "x", io.MultiReader(first, blockingReader{}))
-	return err
+	return b.Put(context.Background(), "x", io.MultiReader(first, blockingReader{}))
 }
 
 // blockingReader prints a message and then blocks for ever.
@@ -168,20 +165,6 @@ func (s *server) env() []string {
 	return append(os.Environ(), "AWS_ENDPOINT_URL_S3="+s.endpoint, "AWS_CA_BUNDLE="+s.ca,
 		"AWS_ACCESS_KEY_ID="+accessKey,
 		"AWS_SECRET_ACCESS_KEY="+secretKey, "AWS_REGION=us-east-1")
-}
-
-// objects returns the files of all objects whose names contain text.
-func (s *server) objects(t *testing.T, text string) (out []string) {
-	t.Helper()
-	must(t, filepath.WalkDir(filepath.Join(s.dir, "objects", bucket),
-		func(path string, d os.DirEntry, err error) error {
-			whole := strings.HasSuffix(path, ".baton") || strings.HasSuffix(path, ".backup")
-			if err == nil && !d.IsDir() && whole && strings.Contains(path, text) {
-				out = append(out, path)
-			}
-			return err
-		}))
-	return out
 }
 
 func certificate(t *testing.T, certFile, keyFile string) *x509.CertPool {

@@ -1,0 +1,231 @@
+package command
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin/backup"
+	"github.com/baton-ha/baton/node/admin/operator"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// placeFlags select something in the place of the backups, and the key for it.
+type placeFlags struct {
+	program       *Program
+	from, keyFile string
+
+	// read sets these.
+	key         backup.Key
+	place, name string // the two parts of from
+	survey      *backup.Survey
+}
+
+const placeHelp = "--from is the directory or s3://BUCKET/PREFIX of backup.to, one of its prefixes, or one state.\n" +
+	"Where that leaves a doubt, the command lists the choices. PREFIX/states lists all states. The\n" +
+	"standard AWS environment variables configure an object store."
+
+func (f *placeFlags) add(cmd *cobra.Command, p *Program) {
+	f.program = p
+	flagset.RequireString(cmd, &f.from, "from", "the place of backup.to, one of its prefixes, or a state (required)")
+	flagset.RequireString(cmd, &f.keyFile, "key", "file of the backup key (required)")
+}
+
+// read surveys the place and calls use. Then it prints the faults that both have found, and the choices if use has
+// returned some.
+func (f *placeFlags) read(cmd *cobra.Command, use func() error) error {
+	key, err := f.program.LoadBackupKey(f.keyFile)
+	if err != nil {
+		return err
+	}
+	f.key = backup.Key(key)
+	f.place, f.name = backup.Split(f.from)
+	place, err := f.program.openPlace(f.place, nil)
+	if err != nil {
+		return err
+	}
+	if f.survey, err = backup.NewSurvey(cmd.Context(), place, key.Source); err != nil {
+		return err
+	}
+	err = use()
+	f.program.warn(cmd, slices.Concat(f.survey.Ignored, f.survey.Faults))
+	if doubt, ok := errors.AsType[*backup.ChoiceError](err); ok {
+		for _, c := range doubt.Choices {
+			cmd.PrintErrf("%s  %s\n", f.location(c.Name), c.Text)
+		}
+		return fmt.Errorf("%w; name one of the above in --from", err)
+	}
+	return err
+}
+
+// location returns the value of --from for a name in the place.
+func (f *placeFlags) location(name string) string {
+	return strings.TrimSuffix(f.place, "/") + "/" + name
+}
+
+// stateFlags select a state of a backup.
+type stateFlags struct {
+	placeFlags
+	rotations operator.KeysFile
+	asJSON    bool
+}
+
+func (f *stateFlags) add(cmd *cobra.Command, p *Program) {
+	f.placeFlags.add(cmd, p)
+	addKeys(cmd, &f.rotations)
+	flagset.AddJSON(cmd, &f.asJSON)
+}
+
+// verifiedState describes a state that can be restored.
+type verifiedState struct {
+	Location string     `json:"state"`
+	ChainID  string     `json:"chain_id"`
+	Genesis  block.Hash `json:"genesis"`
+	Members  []string   `json:"members"`
+	api.Backup
+
+	state  *backup.State
+	bundle config.Bundle
+	config *config.Config
+}
+
+func (v *verifiedState) String() string {
+	saved := time.UnixMilli(v.Time)
+	return fmt.Sprintf("%s is good: %s has %v\ngenesis  %s\nsaved    %s, %v ago\n%s", v.Location, v.ChainID, v.Backup,
+		v.Genesis, saved.UTC().Format(time.RFC3339), time.Since(saved).Round(time.Second),
+		output.Lines("member   ", v.Members))
+}
+
+// install chooses the state, judges it, and installs it in a temporary directory below scratch. It writes the archive
+// of the state to archive. use gets the installed state.
+func (f *stateFlags) install(ctx context.Context, acceptRevoked bool, scratch string, archive io.Writer,
+	use func(*verifiedState, *chain.State) error,
+) (err error) {
+	p := f.program
+	known, err := f.rotations.Rotations()
+	if err != nil {
+		return err
+	}
+	name, err := f.survey.State(f.name, f.key)
+	if err != nil {
+		return err
+	}
+	state, err := f.survey.Open(ctx, name, backup.Trust{
+		Key: f.key, Apps: p.Apps, Modules: p.Modules, Rotations: known, AcceptRevoked: acceptRevoked,
+	})
+	if errors.Is(err, backup.ErrRevoked) {
+		err = fmt.Errorf("%w, so a thief may have made it (only `restore --force key` takes such a state)", err)
+	}
+	if err != nil {
+		return f.survey.Others(name, err)
+	}
+	defer state.Close() //nolint:errcheck // only read from
+	v, err := f.describe(state)
+	if err != nil {
+		return f.survey.Others(name, fmt.Errorf("%s: %w", name, err))
+	}
+	dir, err := os.MkdirTemp(scratch, "verify-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	store, err := blockstore.Open(blockstore.Options{Dir: filepath.Join(dir, "data"), Logger: zerolog.Nop()})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	state.Archive = io.TeeReader(state.Archive, archive)
+	installed, err := state.Install(ctx, store)
+	if err != nil {
+		return f.survey.Others(name, err)
+	}
+	return use(v, installed)
+}
+
+// describe reads the files and the members of a state.
+func (f *stateFlags) describe(s *backup.State) (v *verifiedState, err error) {
+	v = &verifiedState{
+		Location: f.location(s.Name), ChainID: s.Zero.Header.ChainID, Genesis: s.Zero.Hash(), state: s,
+		Backup: api.Backup{Time: s.Time.UnixMilli(), Height: s.Block.Header.Height, From: s.BlocksFrom},
+	}
+	for _, x := range s.Origin.Members.Peers {
+		if !x.Removed {
+			v.Members = append(v.Members, fmt.Sprintf("%s at %s, key %.16s", x.ID, x.Peer, x.Key))
+		}
+	}
+	if err := json.Unmarshal(s.Files, &v.bundle); err != nil {
+		return nil, err
+	}
+	v.bundle.Genesis = s.Genesis
+	v.config, err = f.program.Template(&v.bundle)
+	return v, err
+}
+
+func newBackupVerifyCmd(p *Program) *cobra.Command {
+	var f stateFlags
+	cmd := &cobra.Command{
+		Use: "verify --from PLACE --key FILE", Short: "Check that a backup can be restored", Args: cobra.NoArgs,
+		Long: "verify installs the highest state as a restore does, and follows the hashes of all older blocks\n" +
+			"and events. It fails if a file is damaged or missing, and names that file. It needs no node,\n" +
+			"but room for the state in $TMPDIR.\n\n" + placeHelp,
+		Example: "  baton backup verify --from /mnt/backup/mychain --key backup.key",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			verify := func(v *verifiedState, installed *chain.State) (err error) {
+				if v.From, err = f.survey.FollowHistory(cmd.Context(), v.state, installed, f.key); err != nil {
+					return err
+				}
+				if len(f.survey.Faults) > 0 {
+					return fmt.Errorf("%s can be restored, and has %v; but delete the damaged files above, and run "+
+						"`%s backup --recheck` on a node", v.Location, v.Backup, p.Program)
+				}
+				return output.Result(cmd, f.asJSON, v, "%s", v)
+			}
+			return f.read(cmd, func() error { return f.install(cmd.Context(), false, "", io.Discard, verify) })
+		},
+	}
+	f.add(cmd, p)
+	return cmd
+}
+
+func newBackupBlocksCmd(p *Program) *cobra.Command {
+	var f placeFlags
+	cmd := &cobra.Command{
+		Use: "blocks --from PREFIX --key FILE", Short: "Write the old blocks of a backup to stdout", Args: cobra.NoArgs,
+		Long: "blocks decrypts the blocks and events of one prefix, for `baton block import` on a node of a\n" +
+			"restored cluster. So the backup key stays off the nodes. It names damaged files, and goes on.\n\n" +
+			placeHelp,
+		Example: "  baton backup blocks --from PREFIX --key backup.key | ssh root@node1 baton block import --in -",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return f.read(cmd, func() error {
+				prefix, err := f.survey.Prefix(f.name, f.key)
+				if err != nil {
+					return err
+				}
+				out := bufio.NewWriter(cmd.OutOrStdout())
+				if err := f.survey.WriteHistory(cmd.Context(), out, prefix, f.key); err != nil {
+					return err
+				}
+				return out.Flush()
+			})
+		},
+	}
+	f.add(cmd, p)
+	return cmd
+}

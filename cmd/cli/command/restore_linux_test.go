@@ -1,0 +1,330 @@
+package command
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+)
+
+func TestRestoreAfterChangesOfKeys(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	old := newSite(t, 3)
+	old.start()
+	old.pay()
+	old.backUp(0)
+	request := old.dir + "/request.json"
+	until(t, old.on(0, "key rotate-processor --request "+request), "exit 0")
+	good(t, "key", "grant", "--key", old.dir+"/roots/root1.json", request)
+	until(t, old.on(0, "key rotate-processor --grant "+request), "exit 0")
+	old.replaceKey(0, 2, "")
+	until(t, old.on(2, "status"), ": 3 of 3 voters")
+	old.pay()
+	old.pay()
+	last := old.backUp(2)
+	newKey := good(t, "key", "show", "--key", old.file(2, "keys/node.json"))
+	clitest.MustHave(t, good(t, "backup", "verify", "--from", old.store, "--key", old.key), last.State, newKey[:16])
+	old.stop()
+
+	// One old node is left. It has no leader, and the id of a new node.
+	old.startNode(0)
+	old.status("the node answers", func(api.Status) bool { return true })
+	clitest.MustHave(t, refused(t, old.on(0, "backup")...), "leader")
+	next, restore := old.successor(2)
+	clitest.MustHave(t, refused(t, restore...), "an old node answers at "+old.hosts[0])
+	clitest.MustHave(t, good(t, append(restore, "--force", "listener")...), "the root key",
+		fmt.Sprint("from height ", last.Newest.Height+1))
+	clitest.MustHave(t, refused(t, next.recoverCommand(1)...), `"node1" at `+old.hosts[0], "move both away")
+	old.stop()
+
+	next.recoverAll()
+	next.pay()
+	next.wantPaid(4)
+	next.backUp(0)
+
+	// The place has two histories now. Naming the old one does not hide the new cluster.
+	_, again := old.successor(1)
+	clitest.MustHave(t, old.fails(again...), last.Prefix, next.backUp(0).Prefix, "name one of the above")
+	clitest.MustHave(t, old.fails(append(again, "--from", old.store+"/"+last.Prefix)...), "answers at")
+
+	// The old machines have no address of the new ones. The new cluster finds and halts them.
+	old.start()
+	for _, host := range old.hosts {
+		eventually(t, "the old node halts", func() bool { return metric(t, at(host), "baton_standby") == "1" })
+	}
+}
+
+func TestRestoredFilesHaveSecretsAndBeginNoChain(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	old := newSite(t, 1)
+	gossip, phrase := strings.TrimSpace(config.NewGossipKey()), old.file(0, "phrase")
+	old.must(errors.Join(os.WriteFile(phrase, []byte("open sesame"), 0o600),
+		os.WriteFile(old.file(0, "s3"), []byte("the store's secret"), 0o600)))
+	app := good(t, "key", "new", "--out", old.file(0, "app"), "--encrypt", "--passphrase-from", "file:"+phrase)
+	good(t, "key", "encrypt", "--key", old.file(0, "keys/processor.json"), "--passphrase-from", "file:"+phrase)
+	old.set(0, "raftify.encrypt", gossip, "object_store.access_key", "me", "object_store.secret_key", "file:s3",
+		"keys.passphrase", "file:phrase", "keys.app", "app")
+	old.start()
+	old.pay()
+	t.Setenv("BATON_INDEX_DATABASE", "postgres://me:password@host/db")
+	old.backUp(0)
+	t.Setenv("BATON_INDEX_DATABASE", "")
+	old.stop()
+	var bundle config.Bundle
+	old.must(json.Unmarshal(old.openState().Files, &bundle))
+	if bytes.Contains(bundle.Config, []byte("password")) {
+		t.Error("a secret of the environment is in the config")
+	}
+	if bytes.Contains(bundle.Config, []byte(gossip)) || len(bundle.Files) != 2 {
+		t.Errorf("the state has the gossip key, or not two further files: %d", len(bundle.Files))
+	}
+	p := old.program
+	before, err := p.Open(old.file(0, "config.json"))
+	old.must(errors.Join(err, os.RemoveAll(old.dir)))
+
+	next, restore := old.successor(1)
+	clitest.MustHave(t, good(t, restore...), "had a passphrase")
+	clitest.MustHave(t, refused(t, restore...), "name a new directory")
+	after, err := p.Open(next.file(0, "config.json"))
+	old.must(err)
+	if after.NodeKey.Equal(before.NodeKey) || bytes.Equal(after.GossipKeys[0], before.GossipKeys[0]) {
+		t.Error("the node key or the gossip key is the old one")
+	}
+	store, err := config.ObjectStoreOptions(after.Config, os.Getenv)
+	old.must(err)
+	clitest.MustHave(t, store.SecretKey, "the store's secret")
+	clitest.MustHave(t, good(t, "key", "show", "--key", after.Config.Paths().AppKey), app)
+
+	clitest.MustHave(t, refused(t, next.on(0, "bootstrap")...), "has a backup of this chain")
+	next.set(0, "backup.to", "")
+	clitest.MustHave(t, refused(t, next.on(0, "bootstrap")...), "has begun already")
+	next.start()
+	next.status("the node waits", func(st api.Status) bool { return strings.Contains(st.Health, "or a backup") })
+	next.stop()
+	next.recoverAll()
+	next.pay()
+	next.wantPaid(2)
+}
+
+// The operator wants to go back to the backup, and has left the old data directory in place.
+func TestRestoreOntoOldDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	old := newSite(t, 1)
+	old.start()
+	old.pay()
+	old.backUp(0)
+	old.pay()
+	old.stop()
+	next, restore := old.successor(1)
+	clitest.MustHave(t, good(t, restore...), "test ! -e /etc/baton/config.json && scp")
+	old.must(os.Rename(old.file(0, "data"), next.file(0, "data")))
+	clitest.MustHave(t, refused(t, next.recoverCommand(0)...), "with blocks up to 2", "move both away")
+	old.must(os.Rename(next.file(0, "data"), old.file(0, "data")))
+	next.recoverAll()
+	next.pay()
+	next.wantPaid(2)
+}
+
+// A restore needs only the present version.
+func TestRestoreAfterUpgrades(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	program := func(versions ...string) *Program {
+		return New("baton", allModules, chain.Renamed(chain.Ledger{}, versions)...)
+	}
+	old := newSite(t, 1)
+	old.start("--versions", "c,b,"+chain.LedgerVersion)
+	old.pay()
+	for _, version := range []string{"b", "c"} {
+		good(t, old.on(0, "upgrade propose --wait 2m --to "+version)...)
+		old.pay()
+	}
+	old.backUp(0)
+	old.stop()
+	next, restore := old.successor(2)
+	clitest.MustHave(t, next.fails(restore...), "the chain runs c")
+	next.program = program("c")
+	next.good(restore...)
+	next.recoverAll("--versions", "c")
+	next.pay()
+	next.wantPaid(4)
+}
+
+// logbook is a ledger with a message that emits an event. After a bad fix, that message and its genesis panic.
+type logbook struct {
+	chain.Handlers
+	fixed bool
+}
+
+func newLogbook(fixed bool) *Program {
+	write := chain.On("write", func(ctx *chain.Context, _ struct{}) error {
+		if fixed {
+			panic("an old block is executed")
+		}
+		return ctx.Emit("written", nil)
+	})
+	return New("baton", allModules, logbook{chain.Handlers{chain.Transfers(), write}, fixed})
+}
+
+func (logbook) Name() string        { return "logbook" }
+func (logbook) CodeVersion() string { return "1" }
+
+func (d logbook) Genesis(ctx *chain.Context, _ *chain.Genesis) error {
+	if d.fixed {
+		panic("the genesis is executed")
+	}
+	return ctx.Set([]byte("first"), []byte("page"))
+}
+
+// write sends a transaction of a logbook, and returns its receipt.
+func (s *site) write() (r api.Receipt) {
+	s.t.Helper()
+	clitest.ReadJSON(s.t, s.good("tx", "write", "--api", at(s.hosts[0]), "--key", s.payer, "--json"), &r)
+	if len(r.Events) == 0 {
+		s.t.Errorf("the receipt has no event: %+v", r)
+	}
+	return r
+}
+
+func TestRestoreRunsNoCodeOfTheApplication(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	old := newSiteOf(t, newLogbook(false), 1)
+	old.set(0, "retention.blocks", "1000")
+	old.start("--no-supervise") // a worker would be this test's baton
+	old.pay()
+	var receipts []api.Receipt
+	var load sync.WaitGroup
+	load.Go(func() {
+		for range 40 {
+			receipts = append(receipts, old.write())
+		}
+	})
+	for range 2 {
+		old.backUp(0)
+	}
+	load.Wait()
+	saved := old.backUp(0)
+	old.stop()
+
+	next, restore := old.successor(3)
+	next.program = newLogbook(true)
+	clitest.MustHave(t, next.good(restore...), "retention.blocks was 1000", "backup blocks --from "+old.store)
+	next.good(next.on(1, "config check --local")...)
+	next.recoverAll("--no-supervise")
+	next.pay()
+	next.wantPaid(2)
+	clitest.MustHave(t, next.importBlocks(saved.Prefix), "imported 40 blocks", "all blocks and receipts")
+	for _, host := range next.hosts {
+		eventually(t, "each node has the old blocks", func() bool { return metric(t, at(host), "baton_base_height") == "1" })
+		reader, err := client.New([]string{at(host)}, client.Options{})
+		next.must(err)
+		t.Cleanup(reader.Close)
+		for _, want := range receipts {
+			if got, err := reader.Receipt(t.Context(), want.Hash); err != nil || !reflect.DeepEqual(got, want) {
+				t.Fatalf("%s has %+v for %+v: %v", host, got, want, err)
+			}
+		}
+	}
+	eventually(t, "the new prefix has all blocks", func() bool { return next.backUp(1).Newest.From == 1 })
+}
+
+// The operator goes back to yesterday, and later restores that cluster. Its prefix lacks the blocks of the first one.
+func TestRestoreOfAnOlderState(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	first := newSite(t, 1)
+	first.start()
+	first.pay()
+	first.pay()
+	yesterday := first.backUp(0)
+	first.pay()
+	first.pay()
+	first.backUp(0)
+	first.stop()
+
+	second, restore := first.successor(1)
+	states := first.store + "/" + yesterday.Prefix + "/states"
+	clitest.MustHave(t, first.fails(append(restore, "--from", states)...), yesterday.State+"  block 2, saved")
+	second.good(append(restore, "--from", first.store+"/"+yesterday.State)...)
+	second.recoverAll()
+	second.pay()
+	second.wantPaid(3)
+	later := second.backUp(0)
+	second.stop()
+
+	third, restore := second.successor(1)
+	clitest.MustHave(t, third.good(append(restore, "--from", first.store+"/"+later.Prefix)...), "lacks older blocks")
+	third.recoverAll()
+	third.pay()
+	clitest.MustHave(t, third.fails(third.importCommand(yesterday.Prefix)...), "nothing in the input leads to block")
+	clitest.MustHave(t, third.importBlocks(later.Prefix), "still lacks those below")
+	clitest.MustHave(t, third.importBlocks(yesterday.Prefix), "imported 2 blocks", "all blocks")
+	third.wantPaid(4)
+}
+
+// A thief has a copy of a node's files, and may write to the place.
+func TestRestoreRefusesAForgedState(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for name, byRoot := range map[string]bool{"after a rotation": false, "after a new backup key and the root key": true} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t, 1)
+			s.start()
+			s.pay()
+			s.backUp(0)
+			s.stop()
+			thief := *s
+			thief.dir = filepath.Join(t.TempDir(), "copy")
+			s.must(exec.CommandContext(t.Context(), "cp", "-a", s.dir, thief.dir).Run())
+			s.start()
+			if request := s.dir + "/request.json"; byRoot {
+				s.newBackupKey()
+				until(t, s.on(0, "key rotate-processor --request "+request), "exit 0")
+				s.good("key", "grant", "--key", s.dir+"/roots/root1.json", request)
+				until(t, s.on(0, "key rotate-processor --grant "+request), "exit 0")
+			} else {
+				until(t, s.on(0, "key rotate-processor"), "exit 0")
+			}
+			honest := s.backUp(0)
+			s.stop()
+			thief.start()
+			for range 3 {
+				thief.pay()
+			}
+			forged := thief.backUp(0)
+			thief.stop()
+
+			_, restore := thief.successor(1)
+			restore = append(restore, "--from", s.store+"/"+forged.Prefix)
+			clitest.MustHave(t, s.fails(restore...), forged.State, "a thief may have made it")
+			s.good(append(restore, "--force", "key")...)
+			next, restore := s.successor(1)
+			s.good(append(restore, "--from", s.store+"/"+honest.State)...)
+			clitest.MustHave(t, s.good(next.on(0, "config get backup.recipient")...), s.recipient)
+		})
+	}
+}

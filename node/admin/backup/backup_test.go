@@ -1,0 +1,345 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"filippo.io/age"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// The tests with real nodes are in cmd/cli/command and node/sim.
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}
+
+func TestRanges(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	draw := func() api.HeightRange {
+		from := 1 + block.Height(rng.IntN(30))
+		return api.HeightRange{From: from, To: from + block.Height(rng.IntN(6))}
+	}
+	for range 2000 {
+		var set ranges
+		var has [40]bool
+		for range rng.IntN(6) {
+			r := draw()
+			set = set.with(r)
+			for h := r.From; h <= r.To; h++ {
+				has[h] = true
+			}
+		}
+		in := draw()
+		want := api.HeightRange{To: in.To}
+		for want.To >= in.From && has[want.To] {
+			want.To--
+		}
+		for want.From = want.To; want.From > in.From && !has[want.From-1]; {
+			want.From--
+		}
+		if got, found := set.highestGap(in); found != (want.To >= in.From) || found && got != want {
+			t.Fatalf("%v lacks %v of %v, not %v (%t)", set, want, in, got, found)
+		}
+		var from block.Height
+		for h := in.To; has[h]; h-- {
+			from = h
+		}
+		if got := set.downFrom(in.To); got != from {
+			t.Fatalf("%v has the heights from %d to %d, not from %d", set, from, in.To, got)
+		}
+	}
+}
+
+func TestSplit(t *testing.T) {
+	const prefix = "0-0123abcd-4567cdef"
+	for location, want := range map[string][2]string{
+		"/mnt/backup":                         {"/mnt/backup", ""},
+		"/mnt/" + prefix + "/":                {"/mnt/", prefix},
+		prefix:                                {".", prefix},
+		"s3://b/" + prefix + "/states":        {"s3://b/", prefix + "/states"},
+		"s3://b/c/" + prefix + "/states/12-x": {"s3://b/c/", prefix + "/states/12-x"},
+	} {
+		if place, name := Split(location); [2]string{place, name} != want {
+			t.Errorf("%s: %q and %q", location, place, name)
+		}
+	}
+}
+
+// namesOnly is a place with the names of files, and with the content of those that a run has written.
+type namesOnly struct {
+	dirs     map[string][]string
+	content  map[string][]byte
+	requests int
+	readOnly bool // it refuses deletions
+}
+
+func newNamesOnly() *namesOnly {
+	return &namesOnly{dirs: map[string][]string{}, content: map[string][]byte{}}
+}
+
+func (p *namesOnly) add(name string) {
+	p.dirs[path.Dir(name)] = append(p.dirs[path.Dir(name)], path.Base(name))
+}
+
+func (p *namesOnly) List(_ context.Context, dir string) ([]string, error) {
+	p.requests++
+	return slices.Clone(p.dirs[dir]), nil
+}
+
+func (p *namesOnly) Put(_ context.Context, name string, r io.Reader) (err error) {
+	p.requests++
+	p.add(name)
+	p.content[name], err = io.ReadAll(r)
+	return err
+}
+
+func (p *namesOnly) Open(_ context.Context, name string) (io.ReadCloser, error) {
+	p.requests++
+	return io.NopCloser(bytes.NewReader(p.content[name])), nil
+}
+
+func (p *namesOnly) Delete(_ context.Context, name string) error {
+	if p.readOnly {
+		return errors.New("access denied")
+	}
+	p.dirs[path.Dir(name)] = slices.DeleteFunc(p.dirs[path.Dir(name)], func(n string) bool { return n == path.Base(name) })
+	return nil
+}
+
+// blocksOnly is a node with unsigned blocks, which has no state to export.
+type blocksOnly struct {
+	Node
+	status api.BackupStatus
+}
+
+var errNoState = errors.New("a state is due")
+
+func (n *blocksOnly) BackupStatus(context.Context) (api.BackupStatus, error) { return n.status, nil }
+func (n *blocksOnly) ExportState(context.Context, io.Writer) error           { return errNoState }
+
+func (n *blocksOnly) RecordBackup(_ context.Context, r api.BackupRecord) error {
+	n.status.Record = r
+	return nil
+}
+
+// ExportHistory ends after 4,000 blocks, and leaves out those between the first and the last one.
+func (n *blocksOnly) ExportHistory(_ context.Context, w io.Writer, blocks api.HeightRange) error {
+	out, err := archive.NewHistoryWriter(w)
+	if err != nil {
+		return err
+	}
+	for _, h := range []block.Height{blocks.To, max(blocks.From+4000, blocks.To+1) - 4000} {
+		b := block.New(block.Header{ChainID: "c", Height: h, ChainVersion: "v", Proposer: "p"}, nil)
+		err = errors.Join(err, out.Write(archive.OldBlock{Final: block.Final{Block: b}}))
+	}
+	return errors.Join(err, out.Close())
+}
+
+// scheduled returns the timer's job on a leader whose states cost an hour, and the prefix. The place has one state.
+func scheduled(t *testing.T, place *namesOnly, blocks api.HeightRange) (*Job, *blocksOnly, string) {
+	t.Helper()
+	identity, err := age.GenerateX25519Identity()
+	must(t, err)
+	n := &blocksOnly{status: api.BackupStatus{ID: "node1", Cluster: block.Hash{1}, Leads: true, Blocks: blocks}}
+	n.status.Record.StateCostMs = time.Hour.Milliseconds()
+	prefix := prefixOf(n.status.Cluster, identity.Recipient().String())
+	place.add(newStateFile(prefix, blocks.To, time.Now(), "node1").name)
+	return &Job{Node: n, Place: place, Recipient: identity.Recipient(), KeepDays: 30, Scheduled: true}, n, prefix
+}
+
+func mustRun(t *testing.T, job *Job) Result {
+	t.Helper()
+	res, err := job.Run(t.Context())
+	must(t, err)
+	return res
+}
+
+func TestRunCostsTheSameAtAnyLength(t *testing.T) {
+	requests := func(segments block.Height) int {
+		place := newNamesOnly()
+		job, n, prefix := scheduled(t, place, api.HeightRange{From: 1, To: segments})
+		for h := range segments {
+			place.add(fmt.Sprintf("%s/%012d-%012[2]d-x", groupDir(prefix, h+1), h+1))
+		}
+		mustRun(t, job) // the first run of a node reads all names
+		place.requests = 0
+		n.status.Blocks.To += 1000
+		if res := mustRun(t, job); res.Blocks != 1000 || len(n.status.Record.Saved) != 1 {
+			t.Errorf("%+v, with the record %+v", res, n.status.Record)
+		}
+		return place.requests
+	}
+	many := block.Height(1_000_000)
+	if testing.Short() {
+		many /= 20
+	}
+	if few, more := requests(100), requests(many); more != few {
+		t.Errorf("a run makes %d requests with 100 segments, and %d with %d", few, more, many)
+	}
+}
+
+func TestFollowerSavesOnlyWhatTheLeaderLacks(t *testing.T) {
+	place := newNamesOnly()
+	job, n, _ := scheduled(t, place, api.HeightRange{From: 5, To: 30_000})
+	n.status.Leads = false
+	for _, step := range []struct {
+		leaderBase block.Height
+		want       uint64
+	}{{0, 0}, {5, 0}, {25_000, 24_995}, {25_000, 0}} {
+		n.status.LeaderBase = step.leaderBase
+		if res := mustRun(t, job); res.Blocks != step.want {
+			t.Errorf("with a leader that begins at %d it saves %d blocks", step.leaderBase, res.Blocks)
+		}
+	}
+	n.status.Leads = true
+	if res := mustRun(t, job); res.Blocks != 5001 || res.Newest.From != 5 {
+		t.Errorf("as the leader: %+v", res)
+	}
+}
+
+func TestLargeStateIsSavedLessOften(t *testing.T) {
+	place := newNamesOnly()
+	job, n, prefix := scheduled(t, place, api.HeightRange{From: 1, To: 9})
+	clear(place.dirs)
+	place.add(newStateFile(prefix, 9, time.Now().Add(-5*time.Minute), "node1").name)
+	place.add(newStateFile(prefix, 9, time.Now().AddDate(1, 0, 0), "node2").name)
+	for cost, due := range map[time.Duration]bool{2 * time.Second: true, 30 * time.Second: false} {
+		n.status.Record.StateCostMs = cost.Milliseconds()
+		if _, err := job.Run(t.Context()); errors.Is(err, errNoState) != due || due != (n.status.Record.Error != "") {
+			t.Errorf("five minutes after a state that has cost %v: %v", cost, err)
+		}
+	}
+}
+
+func TestThinning(t *testing.T) {
+	place := newNamesOnly()
+	job, _, prefix := scheduled(t, place, api.HeightRange{From: 1, To: 9})
+	clear(place.dirs)
+	r := &run{Job: job}
+	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	save := func(h block.Height, at time.Time) []stateFile {
+		states, _, err := listStates(t.Context(), place, prefix)
+		must(t, err)
+		r.thin(t.Context(), states)
+		place.add(newStateFile(prefix, h, at, "node1").name)
+		return states
+	}
+	var states []stateFile
+	for h := range block.Height(40 * 24 * 3) {
+		now = now.Add(20 * time.Minute)
+		at := now
+		if h/20 == 120 { // a clock is a year ahead for some hours of one day
+			at = at.AddDate(1, 0, 0)
+		}
+		states = save(h, at)
+	}
+	days := map[string]bool{}
+	for _, s := range states {
+		days[s.time.Format(time.DateOnly)] = true
+	}
+	if len(days) < 30 || len(states) > keepHighest+keepHours+30+1 || states[keepHighest-1].height+12 != states[0].height+1 {
+		t.Errorf("%d states of %d days stay: %v", len(states), len(days), states)
+	}
+	place.readOnly = true
+	save(9999, now)
+	if save(9999, now.Add(time.Second)); len(r.result.Warnings) == 0 {
+		t.Error("no warning of a refused deletion")
+	}
+}
+
+func TestDir(t *testing.T) {
+	ctx, dir := t.Context(), Dir(filepath.Join(t.TempDir(), "volume"))
+	_, errList := dir.List(ctx, "a")
+	for _, err := range []error{errList, dir.Put(ctx, "a/b", strings.NewReader("x"))} {
+		if err == nil || !strings.Contains(err.Error(), "mount the volume") {
+			t.Errorf("without the directory: %v", err)
+		}
+	}
+	must(t, os.MkdirAll(dir.path("a"), 0o700))
+	abandoned, busy := dir.path("a/1"+partSuffix), dir.path("a/2"+partSuffix)
+	long := time.Now().Add(-2 * abandonedAfter)
+	must(t, errors.Join(os.WriteFile(abandoned, nil, 0o600), os.WriteFile(busy, nil, 0o600),
+		os.Chtimes(abandoned, long, long)))
+	if err := dir.Put(ctx, "a/cut", iotest.ErrReader(io.ErrUnexpectedEOF)); err == nil {
+		t.Error("a source that fails is stored")
+	}
+	size, err := put(ctx, dir, "a/b", strings.NewReader("x"))
+	names, errList := dir.List(ctx, "a")
+	files, errFiles := os.ReadDir(dir.path("a"))
+	must(t, errors.Join(err, errList, errFiles))
+	if size != 1 || !slices.Equal(names, []string{"b"}) || len(files) != 2 || files[0].Name() != "2"+partSuffix {
+		t.Errorf("%d bytes, the names %q, the files %v", size, names, files)
+	}
+	if _, err := put(ctx, lying{dir}, "a/c", strings.NewReader("x")); err == nil {
+		t.Error("a file with other bytes counts")
+	}
+	if _, err := dir.Open(ctx, "a/c"); err == nil {
+		t.Error("a file with other bytes stays")
+	}
+}
+
+// lying stores one more byte.
+type lying struct{ Dir }
+
+func (l lying) Put(ctx context.Context, name string, r io.Reader) error {
+	return l.Dir.Put(ctx, name, io.MultiReader(r, strings.NewReader("!")))
+}
+
+// The second half of a private key is its public key, which everybody can copy.
+func TestOnlyThePrivateKeyVouches(t *testing.T) {
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	b := block.New(block.Header{ChainID: "c", Height: 1, ChainVersion: "v", Proposer: "p"}, nil)
+	signed := archive.Entry{Block: b, Signature: block.Sign(key, b.Hash())}
+	forged := slices.Clone(key)
+	forged[0]++
+	var m Manifest
+	if m.Origin.Keys = []ed25519.PrivateKey{forged, key[:5]}; m.signer(signed) != nil {
+		t.Error("a key with another seed has signed")
+	}
+	if m.Origin.Keys = append(m.Origin.Keys, key); !key.Equal(m.signer(signed)) {
+		t.Error("the key has not signed")
+	}
+}
+
+// Everybody can encrypt for the recipient, so the manifest is as untrusted as the head.
+func FuzzState(f *testing.F) {
+	identity, err := age.GenerateX25519Identity()
+	must(f, err)
+	var file bytes.Buffer
+	plain, err := beginState(&file, identity.Recipient(), head{}, &Manifest{Node: "node1"})
+	must(f, errors.Join(err, plain.Close()))
+	f.Add(bytes.Clone(file.Bytes()))
+	_, errHead := readHead(&file)
+	decrypted, errKey := decrypt(&file, identity)
+	manifest, errRead := io.ReadAll(decrypted)
+	must(f, errors.Join(errHead, errKey, errRead))
+	f.Add(manifest)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if _, err := readHead(bytes.NewReader(data)); errors.Is(err, io.EOF) {
+			t.Errorf("a truncated head looks like an end: %v", err)
+		}
+		if m, err := decodeManifest(bytes.NewReader(data)); err == nil && m == nil {
+			t.Error("neither a manifest nor an error")
+		}
+	})
+}

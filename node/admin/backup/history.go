@@ -1,0 +1,133 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// WriteHistory writes the blocks of all segments of a prefix to w, as one history of package archive. The segments may
+// overlap. The reader takes those blocks whose hashes lead to its own, so no segment can hide another one.
+func (s *Survey) WriteHistory(ctx context.Context, w io.Writer, prefix string, key Key) error {
+	out, err := archive.NewHistoryWriter(w)
+	if err != nil {
+		return err
+	}
+	if err := s.readSegments(ctx, prefix, key, func(_ string, b archive.OldBlock) error { return out.Write(b) }); err != nil {
+		return err
+	}
+	return out.Close()
+}
+
+// readSegments calls each for the entries of all segments of a prefix, the highest segment first. It adds a segment
+// that it cannot read to the faults, and goes on.
+func (s *Survey) readSegments(ctx context.Context, prefix string, key Key,
+	each func(segment string, b archive.OldBlock) error,
+) error {
+	if !key.opens(prefix) {
+		return fmt.Errorf("%s is encrypted for another backup key", prefix)
+	}
+	groups, err := s.listGroups(ctx, prefix)
+	if err != nil {
+		return err
+	}
+	for _, group := range groups {
+		segments, foreign, err := listSegments(ctx, s.place, prefix, group)
+		if err != nil {
+			s.fault(groupDir(prefix, group), err)
+		}
+		s.foreign(foreign)
+		for _, segment := range segments {
+			var errEach error
+			err := s.readSegment(ctx, segment.name, key, func(b archive.OldBlock) error {
+				errEach = each(segment.name, b)
+				return errEach
+			})
+			if err := cmp.Or(errEach, ctx.Err()); err != nil {
+				return err
+			}
+			if err != nil {
+				s.fault(segment.name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// listGroups returns the first heights of the groups of a prefix, the highest one first.
+func (s *Survey) listGroups(ctx context.Context, prefix string) (groups []block.Height, err error) {
+	names, err := s.place.List(ctx, prefix+"/blocks")
+	for _, name := range names {
+		h, _ := strconv.ParseUint(name, 10, 64) // the comparison fails after an error
+		if dir := prefix + "/blocks/" + name; dir == groupDir(prefix, block.Height(h)) {
+			groups = append(groups, block.Height(h))
+		} else {
+			s.foreign([]string{dir})
+		}
+	}
+	slices.Sort(groups)
+	slices.Reverse(groups)
+	return groups, err
+}
+
+func (s *Survey) readSegment(ctx context.Context, name string, key Key, each func(archive.OldBlock) error) error {
+	file, err := s.place.Open(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer file.Close() //nolint:errcheck // only read from
+	plain, err := decrypt(file, key.Identity)
+	if err != nil {
+		return err
+	}
+	return archive.ReadHistory(plain, each)
+}
+
+// FollowHistory follows the hashes of the blocks and events in the segments, from an installed state downwards, as an
+// import after its restore would. It returns the lowest block that it reaches. It adds segments that do not fit, and
+// missing ones between others, to the faults.
+func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.State, key Key) (block.Height, error) {
+	lowest, top := state.Block, st.Height()
+	_, events, err := st.NewestEvents()
+	if err != nil {
+		return 0, err
+	}
+	prefix, _, _ := strings.Cut(state.Name, "/")
+	unfit := map[string]block.Height{} // segments with a block that is not the parent of lowest
+	var unreached block.Height         // the highest block below lowest that was seen
+	err = s.readSegments(ctx, prefix, key, func(segment string, b archive.OldBlock) error {
+		switch h := b.Height(); {
+		case b.Precedes(lowest, state.signers):
+			lowest = b.Block
+		case h+1 == lowest.Header.Height:
+			unfit[segment] = h
+		case h < lowest.Header.Height && unfit[segment] == 0:
+			unreached = max(unreached, h)
+		}
+		if b.Events != nil && b.Height() <= top && b.Events.Hash() == events {
+			events = b.Events.Previous
+		}
+		return nil
+	})
+	for segment, h := range unfit {
+		s.fault(segment, fmt.Errorf("its block %d is not of this history", h))
+	}
+	from := lowest.Header.Height
+	if unreached > 0 && unreached+1 < from {
+		s.fault(groupDir(prefix, from-1), fmt.Errorf("blocks %d to %d are missing, and hide all older ones", unreached+1,
+			from-1))
+	}
+	if from == 1 && !events.IsZero() {
+		s.fault(prefix, errors.New("events of its blocks are missing"))
+	}
+	return from, err
+}

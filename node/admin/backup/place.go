@@ -1,0 +1,137 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+// Place stores the files of backups: a [Dir], or a bucket of package node/modules/s3. Names have slashes.
+type Place interface {
+	// List returns the names of the files and directories in a directory, without its own name, in any order. The top
+	// one is "". Another directory that does not exist is empty.
+	List(ctx context.Context, dir string) ([]string, error)
+	// Put stores the data of r up to io.EOF. After an error of the place or of r there is no file, or a whole one if only
+	// the last answer of the place was lost.
+	Put(ctx context.Context, name string, r io.Reader) error
+	// Open returns a reader of a file, which the caller must close.
+	Open(ctx context.Context, name string) (io.ReadCloser, error)
+	// Delete removes a file.
+	Delete(ctx context.Context, name string) error
+}
+
+// put stores a file, reads it back, and returns its size. It removes a file that differs then.
+func put(ctx context.Context, place Place, name string, r io.Reader) (size int64, err error) {
+	written, stored := sha256.New(), sha256.New()
+	if err := place.Put(ctx, name, io.TeeReader(r, written)); err != nil {
+		return 0, fmt.Errorf("write %s: %w", name, err)
+	}
+	back, err := place.Open(ctx, name)
+	if err == nil {
+		size, err = io.Copy(stored, back)
+		err = errors.Join(err, back.Close())
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read %s back: %w", name, err)
+	}
+	if !bytes.Equal(written.Sum(nil), stored.Sum(nil)) {
+		return 0, errors.Join(fmt.Errorf("read %s back: the stored bytes differ", name), place.Delete(ctx, name))
+	}
+	return size, nil
+}
+
+const (
+	// partSuffix ends the name of a file of a Dir while it is written.
+	partSuffix = ".part"
+	// abandonedAfter is the time without a write after which such a file is removed.
+	abandonedAfter = time.Hour
+)
+
+// Dir is a directory as a [Place]. It is never created: a missing directory may be on a volume that is not mounted.
+type Dir string
+
+func (d Dir) path(name string) string { return filepath.Join(string(d), filepath.FromSlash(name)) }
+
+func (d Dir) check() error {
+	if _, err := os.Stat(string(d)); err != nil {
+		return fmt.Errorf("%w: mount the volume, or create the directory", err)
+	}
+	return nil
+}
+
+// List implements [Place].
+func (d Dir) List(_ context.Context, dir string) (names []string, err error) {
+	entries, err := os.ReadDir(d.path(dir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, d.check()
+	}
+	for _, e := range entries {
+		if !strings.HasSuffix(e.Name(), partSuffix) {
+			names = append(names, e.Name())
+		}
+	}
+	return names, err
+}
+
+// Put implements [Place]. It also removes the incomplete files that killed runs have left in the same directory.
+func (d Dir) Put(_ context.Context, name string, r io.Reader) error {
+	if err := d.check(); err != nil {
+		return err
+	}
+	dir := d.path(path.Dir(name))
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	removeAbandoned(dir)
+	f, err := os.CreateTemp(dir, "*"+partSuffix)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, r)
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), d.path(name))
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	for name != "." && err == nil { // each directory on the way may be new
+		name = path.Dir(name)
+		err = syncDir(d.path(name))
+	}
+	return err
+}
+
+func removeAbandoned(dir string) {
+	parts, _ := fs.Glob(os.DirFS(dir), "*"+partSuffix) // the pattern is valid
+	for _, part := range parts {
+		part = filepath.Join(dir, part)
+		if info, err := os.Stat(part); err == nil && time.Since(info.ModTime()) > abandonedAfter {
+			_ = os.Remove(part) // another node may be faster
+		}
+	}
+}
+
+func syncDir(name string) error {
+	dir, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// Open implements [Place].
+func (d Dir) Open(_ context.Context, name string) (io.ReadCloser, error) {
+	return os.Open(d.path(name))
+}
+
+// Delete implements [Place].
+func (d Dir) Delete(_ context.Context, name string) error { return os.Remove(d.path(name)) }

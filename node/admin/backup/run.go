@@ -1,0 +1,360 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"filippo.io/age"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/api"
+)
+
+const (
+	// blocksTime is how long a run saves blocks before it saves the state.
+	blocksTime = 2 * time.Minute
+	// costFactor is how many times its cost a scheduled run waits after a state. The node and the command work at the
+	// same time, so 10 would not keep them below a tenth of a core.
+	costFactor = 15
+	// maxRanges bounds the record. Only foreign names can cause so many gaps.
+	maxRanges = 64
+)
+
+// Node is the running processor that a [Job] backs up. server.Backups describes the first four methods.
+type Node interface {
+	BackupStatus(ctx context.Context) (api.BackupStatus, error)
+	RecordBackup(ctx context.Context, r api.BackupRecord) error
+	ExportState(ctx context.Context, w io.Writer) error
+	ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error
+	// Manifest returns the origin and the files of the node, as they are now.
+	Manifest(ctx context.Context) (*Manifest, error)
+}
+
+// Job has the settings of a run.
+type Job struct {
+	Node      Node
+	Place     Place
+	Recipient *age.X25519Recipient
+	// Source is the hash of the content of the genesis file, see [Key].
+	Source block.Hash
+	// KeepDays is the number of days of which a state stays.
+	KeepDays int
+	// Scheduled is set for the timer, which runs on all nodes. Then only the leader saves a state, and only when one is
+	// due. Another node reads names, and saves only old blocks that the leader lacks.
+	Scheduled bool
+	// Recheck forgets which blocks are saved, and takes as long as it needs to save the missing ones.
+	Recheck bool
+}
+
+// Result is what a run has done.
+type Result struct {
+	// Prefix is "" if a scheduled run finds a node without a block.
+	Prefix string `json:"prefix"`
+	// State is the name of the saved state, "" for none. Newest describes the newest state in the prefix.
+	State  string     `json:"state"`
+	Newest api.Backup `json:"newest"`
+	// Blocks is the number of the saved blocks, and Bytes the size of all saved files.
+	Blocks uint64 `json:"blocks"`
+	Bytes  int64  `json:"bytes"`
+	// Removed has the names of the states that were deleted.
+	Removed  []string `json:"removed"`
+	Warnings []string `json:"warnings"`
+}
+
+// run is one run of a Job.
+type run struct {
+	*Job
+	start  time.Time
+	status api.BackupStatus
+	newest stateFile
+	saved  ranges
+	cost   time.Duration
+	result Result
+}
+
+// Run saves what the place lacks, and leaves a record with the node, also of a failure.
+func (j *Job) Run(ctx context.Context) (Result, error) {
+	status, err := j.Node.BackupStatus(ctx)
+	if err != nil {
+		return Result{}, err
+	}
+	r := &run{Job: j, start: time.Now(), status: status, result: Result{Removed: []string{}, Warnings: []string{}}}
+	states, err := r.readStates(ctx)
+	if err != nil {
+		return r.result, Fail(ctx, j.Node, err)
+	}
+	if r.result.Prefix != "" {
+		err = r.save(ctx, states)
+	}
+	record := api.BackupRecord{
+		State: r.newest.name, Saved: r.saved[max(0, len(r.saved)-maxRanges):], StateCostMs: r.cost.Milliseconds(),
+		Error: errorText(err),
+	}
+	if r.newest.name != "" {
+		h := r.newest.height
+		record.Newest = api.Backup{Time: r.newest.time.UnixMilli(), Height: h, From: r.saved.downFrom(h)}
+	}
+	r.result.Newest = record.Newest
+	return r.result, errors.Join(err, j.Node.RecordBackup(ctx, record))
+}
+
+// Fail leaves the reason with the node for which a run could not begin. It returns an error with that reason.
+func Fail(ctx context.Context, n Node, cause error) error {
+	status, err := n.BackupStatus(ctx)
+	if err == nil {
+		status.Record.Error = errorText(cause)
+		err = n.RecordBackup(ctx, status.Record)
+	}
+	return errors.Join(cause, err)
+}
+
+func errorText(err error) string {
+	if err == nil {
+		return ""
+	}
+	return fmt.Sprintf("%.400s", admin.OneLine(err))
+}
+
+// readStates returns the states of the node's prefix, and takes over what is still true of the node's record.
+func (r *run) readStates(ctx context.Context) ([]stateFile, error) {
+	prefix := prefixOf(r.status.Cluster, r.Recipient.String())
+	states, _, err := listStates(ctx, r.Place, prefix)
+	if err != nil || r.Scheduled && (r.status.Blocks.To == 0 || r.status.Cluster.IsZero()) {
+		return nil, err
+	}
+	r.result.Prefix = prefix
+	record := r.status.Record
+	r.cost = time.Duration(record.StateCostMs) * time.Millisecond
+	for _, s := range states {
+		// Without the recorded state this may be another prefix, a new volume, or the directory below a mount.
+		if s.name == record.State && !r.Recheck {
+			r.saved = record.Saved
+		}
+		if s.time.After(r.newest.time) && !s.future(r.start) {
+			r.newest = s
+		}
+	}
+	return states, nil
+}
+
+// save saves the blocks and the state that are up to this run.
+func (r *run) save(ctx context.Context, states []stateFile) error {
+	writes := r.status.Leads || !r.Scheduled
+	if !writes {
+		return r.saveBlocks(ctx, r.status.Blocks.To, max(r.status.LeaderBase, 1)-1, blocksTime)
+	}
+	r.thin(ctx, states) // first, because the place may be full
+	if r.Scheduled && r.start.Sub(r.newest.time).Abs() < costFactor*r.cost {
+		return r.saveBlocks(ctx, r.status.Blocks.To, r.status.Blocks.To, blocksTime)
+	}
+	export, err := openState(ctx, r.Node)
+	if err != nil {
+		return err
+	}
+	defer export.close()
+	// The blocks come first: without those just below it, a state leads to no older block. But after their failure the
+	// state is still worth more than they are.
+	h := export.Header().To
+	err = r.saveBlocks(ctx, h, h, blocksTime)
+	if err = errors.Join(err, r.saveState(ctx, export)); err == nil && r.Recheck {
+		return r.saveBlocks(ctx, h, h, 1<<63-1)
+	}
+	return err
+}
+
+// saveBlocks looks for the node's blocks up to the height top in the place, the newest first. Of those that are missing
+// it saves the ones up to the height own. It ends after a time.
+func (r *run) saveBlocks(ctx context.Context, top, own block.Height, limit time.Duration) error {
+	listed := map[block.Height]bool{}
+	for began := time.Now(); time.Since(began) < limit; {
+		gap, found := r.saved.highestGap(api.HeightRange{From: r.status.Blocks.From, To: top})
+		if !found {
+			break
+		}
+		group := groupOf(gap.To)
+		gap.From = max(gap.From, group)
+		var err error
+		switch {
+		case !listed[group]:
+			listed[group] = true
+			err = r.readGroup(ctx, group)
+		case gap.To > own:
+			top = max(own, gap.From-1)
+		default:
+			err = r.saveSegment(ctx, gap)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readGroup adds the blocks that other runs have saved in a group.
+func (r *run) readGroup(ctx context.Context, group block.Height) error {
+	segments, _, err := listSegments(ctx, r.Place, r.result.Prefix, group)
+	found := make([]api.HeightRange, len(segments))
+	for i, s := range segments {
+		found[i] = s.HeightRange
+	}
+	r.saved = r.saved.with(found...)
+	return err
+}
+
+// saveSegment saves the newest blocks of a range, as many as the node puts into one history.
+func (r *run) saveSegment(ctx context.Context, blocks api.HeightRange) error {
+	var history bytes.Buffer
+	err := r.Node.ExportHistory(ctx, &history, blocks)
+	if err == nil {
+		err = archive.ReadHistory(bytes.NewReader(history.Bytes()), func(b archive.OldBlock) error {
+			blocks.From = b.Height()
+			return nil
+		})
+	}
+	if err != nil {
+		return fmt.Errorf("read the blocks up to %d from the node (see its log): %w", blocks.To, err)
+	}
+	encrypted, err := age.EncryptReader(&history, r.Recipient)
+	if err != nil {
+		return err
+	}
+	size, err := put(ctx, r.Place, segmentName(r.result.Prefix, blocks, r.start, r.status.ID), encrypted)
+	if err != nil {
+		return err
+	}
+	r.saved = r.saved.with(blocks)
+	r.result.Blocks += uint64(blocks.To-blocks.From) + 1
+	r.result.Bytes += size
+	return nil
+}
+
+// stateExport is the archive of a state that the node has begun to send.
+type stateExport struct {
+	*archive.Reader
+	body io.ReadCloser
+	// copy gets the bytes that the Reader consumes. It is start until their destination is known.
+	copy  timedWriter
+	start bytes.Buffer
+}
+
+// timedWriter adds up how long its writes take.
+type timedWriter struct {
+	to   io.Writer
+	took time.Duration
+}
+
+func (w *timedWriter) Write(b []byte) (int, error) {
+	began := time.Now()
+	n, err := w.to.Write(b)
+	w.took += time.Since(began)
+	return n, err
+}
+
+func openState(ctx context.Context, n Node) (e *stateExport, err error) {
+	e = &stateExport{body: archive.Stream(func(w io.Writer) error { return n.ExportState(ctx, w) })}
+	e.copy.to = &e.start
+	if e.Reader, err = archive.NewReader(io.TeeReader(e.body, &e.copy)); err != nil {
+		return nil, errors.Join(fmt.Errorf("read the state from the node: %w", err), e.body.Close())
+	}
+	return e, nil
+}
+
+func (e *stateExport) close() {
+	e.Close()
+	_ = e.body.Close() // only read from
+}
+
+// copyTo writes the archive to w, and closes w if the archive is complete.
+func (e *stateExport) copyTo(w io.WriteCloser) error {
+	e.copy.to = w
+	if _, err := e.start.WriteTo(&e.copy); err != nil {
+		return err
+	}
+	if _, err := e.Count(); err != nil {
+		return fmt.Errorf("the node stopped sending (see its log): %w", err)
+	}
+	return w.Close()
+}
+
+// saveState saves the state of an export.
+func (r *run) saveState(ctx context.Context, export *stateExport) error {
+	began, h := time.Now(), export.Header().To
+	// The chain may have got a rotation since the run began.
+	status, err := r.Node.BackupStatus(ctx)
+	if err != nil {
+		return err
+	}
+	rotations := slices.DeleteFunc(slices.Clone(status.Rotations), func(x block.Rotation) bool { return x.From > h })
+	m, err := r.Node.Manifest(ctx)
+	if err != nil {
+		return err
+	}
+	m.Time = r.start
+	m.Node = status.ID
+	m.BlocksFrom = r.saved.downFrom(h)
+	first, err := export.Next()
+	if err != nil {
+		return err
+	}
+	if status.Cluster != r.status.Cluster || m.signer(first) == nil {
+		return fmt.Errorf("the node lacks the processor key of block %d, or that key has just been revoked", h)
+	}
+	file := archive.Stream(func(w io.Writer) error {
+		plain, err := beginState(w, r.Recipient, head{r.Source, status.Genesis, rotations}, m)
+		if err != nil {
+			return err
+		}
+		err = export.copyTo(plain)
+		r.cost = time.Since(began) - export.copy.took // a slow place costs no CPU time
+		return err
+	})
+	state := newStateFile(r.result.Prefix, h, r.start, status.ID)
+	size, err := put(ctx, r.Place, state.name, file)
+	if err = errors.Join(err, file.Close()); err != nil {
+		r.cost = 0 // the next run tries again
+		return err
+	}
+	r.newest = state
+	r.result.State = state.name
+	r.result.Bytes += size
+	return nil
+}
+
+const (
+	// Besides one state of each day, the keepHighest highest states stay, and one of each of keepHours hours.
+	keepHighest = 12
+	keepHours   = 24
+)
+
+// thin deletes the states that need not stay. A place may refuse that on purpose, so it is only a warning.
+func (r *run) thin(ctx context.Context, states []stateFile) {
+	stay := slices.Concat(states[:min(keepHighest, len(states))], firstOfEach(states, time.Hour, keepHours),
+		firstOfEach(states, 24*time.Hour, r.KeepDays))
+	for _, s := range states {
+		if s == r.newest || slices.Contains(stay, s) {
+			continue
+		}
+		if err := r.Place.Delete(ctx, s.name); err != nil {
+			r.result.Warnings = append(r.result.Warnings, "old states are not deleted: "+errorText(err))
+			return
+		}
+		r.result.Removed = append(r.result.Removed, s.name)
+	}
+}
+
+// firstOfEach returns the first state of each of the n newest periods that have one. No clock takes part, so a clock
+// that jumps costs one period and not all of them.
+func firstOfEach(states []stateFile, period time.Duration, n int) []stateFile {
+	states = slices.SortedFunc(slices.Values(states), func(a, b stateFile) int { return a.time.Compare(b.time) })
+	states = slices.CompactFunc(states, func(a, b stateFile) bool {
+		return a.time.Truncate(period).Equal(b.time.Truncate(period))
+	})
+	return states[max(0, len(states)-n):]
+}

@@ -1,0 +1,248 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"filippo.io/age"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// ErrRevoked is returned for a state whose signer the chain has replaced: a thief may have made it.
+var ErrRevoked = errors.New("its processor key does not count any more")
+
+// Key is the content of a backup key file. It is all that a restore trusts.
+type Key struct {
+	Identity *age.X25519Identity
+	// Source is [chain.Executor.GenesisSource]. The genesis file names the first processor key and the root keys.
+	Source block.Hash
+}
+
+func (k Key) opens(prefix string) bool {
+	return strings.HasSuffix(prefix, keyID(k.Identity.Recipient().String()))
+}
+
+// Trust has what [Survey.Open] judges a state by.
+type Trust struct {
+	Key Key
+	// Apps and Modules are those of the program. No function of an App that executes anything is called.
+	Apps    []chain.App
+	Modules []chain.Module
+	// Rotations are those that the operator knows, beside those in the place.
+	Rotations []block.Rotation
+	// AcceptRevoked ignores all rotations but those of the state itself.
+	AcceptRevoked bool
+}
+
+// State is a state whose block and manifest are those of a processor of the chain. The caller must close it.
+type State struct {
+	io.Closer
+	*Manifest
+	Name string
+	// Zero is block 0, and Block the block of the state. Signer has signed it, and signs from the height SignerFrom on.
+	Zero, Block *block.Block
+	Signer      ed25519.PrivateKey
+	SignerFrom  block.Height
+	// Archive reads the block and the state, which only Install verifies. Either can be used once.
+	Archive io.Reader
+
+	executor *chain.Executor
+	signers  block.Signers
+}
+
+// Open opens a state and judges it (PROTOCOL F8). The error may be [ErrRevoked].
+func (s *Survey) Open(ctx context.Context, name string, t Trust) (*State, error) {
+	file, err := s.place.Open(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	state := &State{Closer: file, Name: name}
+	err = state.read(file, t)
+	if err == nil && !t.AcceptRevoked {
+		err = s.checkSigner(state, t.Rotations)
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), file.Close())
+	}
+	s.addAddresses(ctx, state, t.Key)
+	return state, nil
+}
+
+// read reads a state up to its block, and follows the way from the key file to the manifest.
+func (s *State) read(file io.Reader, t Trust) error {
+	h, err := readHead(file)
+	if err != nil {
+		return err
+	}
+	if s.Manifest, s.Archive, err = readManifest(file, t.Key.Identity); err != nil {
+		return err
+	}
+	genesis, err := chain.ParseGenesis(s.Genesis, t.Modules...)
+	if err != nil {
+		return err
+	}
+	if s.executor, err = chain.New(genesis, t.Apps...); err != nil {
+		return err
+	}
+	if s.executor.GenesisSource() != t.Key.Source {
+		return errors.New("its genesis file, or the name of this program's application, is not that of the backup key")
+	}
+	first, err := s.readBlock()
+	if err != nil {
+		return err
+	}
+	s.executor.AssumeGenesis(s.Zero.Header.StateRoot)
+	if s.signers, err = genesis.Signers().Merge(s.Zero.Hash(), h.Rotations); err != nil {
+		return damaged(err)
+	}
+	// Everybody can encrypt for the recipient, and the blocks are public. Only a processor has the private key.
+	s.Signer = s.signer(first)
+	if s.Signer == nil || block.KeyOf(s.Signer) != s.signers.At(s.Block.Header.Height) ||
+		s.Block.Header.Genesis != s.Zero.Hash() || s.Origin.Genesis != s.Zero.Hash() {
+		return errors.New("forged: no processor of the chain has made it")
+	}
+	signer, _ := s.signers.Find(block.KeyOf(s.Signer))
+	s.SignerFrom = signer.From
+	return nil
+}
+
+// readBlock sets Zero and Block from the beginning of Archive, which stays unread.
+func (s *State) readBlock() (first archive.Entry, err error) {
+	var start bytes.Buffer
+	r, err := archive.NewReader(io.TeeReader(s.Archive, &start))
+	if err != nil {
+		return first, damaged(err)
+	}
+	defer r.Close()
+	if h := r.Header(); h.Zero == nil || h.Zero.Header.StateRoot.IsZero() || !h.State || h.From != h.To {
+		return first, errors.New("forged: its archive is not that of one state")
+	}
+	if first, err = r.Next(); err != nil {
+		return first, damaged(err)
+	}
+	s.Zero = r.Header().Zero
+	s.Block = first.Block
+	s.Archive = io.MultiReader(&start, s.Archive)
+	return first, nil
+}
+
+// signer returns the private key of the manifest that has signed a block, or nil.
+func (m *Manifest) signer(e archive.Entry) ed25519.PrivateKey {
+	for _, key := range m.Origin.Keys {
+		if len(key) != ed25519.PrivateKeySize {
+			continue
+		}
+		key = ed25519.NewKeyFromSeed(key.Seed()) // the public half of the bytes proves nothing
+		if public := block.KeyOf(key); block.VerifySignature(public[:], e.Block.Hash(), e.Signature) {
+			return key
+		}
+	}
+	return nil
+}
+
+// checkSigner returns ErrRevoked if the place, or the operator, has a rotation that speaks against a state.
+func (s *Survey) checkSigner(state *State, known []block.Rotation) error {
+	own, _, _ := strings.Cut(state.Name, "/")
+	if err := state.checkRotations(head{Genesis: state.Zero.Hash(), Rotations: known}, true); err != nil {
+		return err
+	}
+	for _, prefix := range s.Prefixes {
+		for _, h := range slices.CompactFunc(slices.Clone(s.heads[prefix]), sameRotations) {
+			err := state.checkRotations(h, prefix == own)
+			if errors.Is(err, ErrRevoked) {
+				return fmt.Errorf("%w, as a state in %s shows", err, prefix)
+			}
+			if err != nil {
+				s.fault(prefix, fmt.Errorf("a state is damaged or forged: %w", err))
+			}
+		}
+	}
+	return nil
+}
+
+func sameRotations(a, b head) bool {
+	return a.Genesis == b.Genesis && slices.EqualFunc(a.Rotations, b.Rotations, func(x, y block.Rotation) bool {
+		return bytes.Equal(x.Encode(), y.Encode())
+	})
+}
+
+// checkRotations compares the signer of a state with the rotations of a head. A grant of the root keys counts from
+// every history of the chain. Other rotations count only from the same one, because a recovery may have lost them.
+func (s *State) checkRotations(h head, sameHistory bool) error {
+	// The head's own hash of block 0 counts here: with another block 0 a thief could make all rotations look invalid.
+	other, err := block.Signers{First: s.signers.First, Root: s.signers.Root}.Merge(h.Genesis, h.Rotations)
+	if err != nil {
+		return err
+	}
+	if signer, _ := s.signers.Find(block.KeyOf(s.Signer)); other.Newest().Serial > signer.Serial {
+		return fmt.Errorf("%w: the root keys have revoked it", ErrRevoked)
+	}
+	if !sameHistory {
+		return nil
+	}
+	height := s.Block.Header.Height
+	newer, err := s.signers.Merge(s.Zero.Hash(), h.Rotations)
+	if err != nil || newer.At(height) != block.KeyOf(s.Signer) {
+		return fmt.Errorf("%w: block %d has another key", ErrRevoked, height)
+	}
+	return nil
+}
+
+// addAddresses adds the addresses in the highest state of each prefix to the origin of a state. Members may have moved
+// since, or the cluster of an earlier restore may run.
+func (s *Survey) addAddresses(ctx context.Context, to *State, key Key) {
+	for _, prefix := range s.Prefixes {
+		for _, state := range s.states[prefix] {
+			if state.name == to.Name || !key.opens(prefix) {
+				break
+			}
+			if m, err := s.readManifest(ctx, state.name, key); err == nil { // damage is a reason to name an older state
+				to.Origin.Addresses = append(to.Origin.Addresses, m.Origin.Addresses...)
+				break
+			}
+		}
+	}
+	slices.Sort(to.Origin.Addresses)
+	to.Origin.Addresses = slices.Compact(to.Origin.Addresses)
+}
+
+func (s *Survey) readManifest(ctx context.Context, name string, key Key) (*Manifest, error) {
+	file, err := s.place.Open(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close() //nolint:errcheck // only read from
+	if _, err := readHead(file); err != nil {
+		return nil, err
+	}
+	m, _, err := readManifest(file, key.Identity)
+	return m, err
+}
+
+// Install verifies the state by installing it in an empty store, and returns it.
+func (s *State) Install(ctx context.Context, store *blockstore.Store) (*chain.State, error) {
+	im, err := archive.NewImporter(ctx, store, s.executor, settings.Default())
+	if err == nil {
+		err = im.Read(ctx, s.Archive)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", s.Name, err)
+	}
+	st := im.State()
+	if !s.executor.CanExecute(st) {
+		return nil, fmt.Errorf("%s: %w: the chain runs %s, and this program has %s", s.Name, chain.ErrNoCode,
+			st.ChainVersion(), strings.Join(s.executor.CodeVersions(), ", "))
+	}
+	return st, nil
+}

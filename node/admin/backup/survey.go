@@ -1,0 +1,168 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// Survey is what can be seen in a place without a key.
+type Survey struct {
+	// Prefixes are those that have a state, without those of other chains.
+	Prefixes []string
+	// Faults name the files that are damaged or missing, or cannot be read. Ignored name those that do not belong to
+	// the chain's backups. Reading from the place adds to both.
+	Faults, Ignored []string
+
+	place  Place
+	states map[string][]stateFile // by prefix, the highest one first
+	heads  map[string][]head      // by prefix
+}
+
+// NewSurvey reads the names and the heads of all states in a place. source is the hash of the content of the chain's
+// genesis file, see [Key].
+func NewSurvey(ctx context.Context, place Place, source block.Hash) (*Survey, error) {
+	names, err := place.List(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	s := &Survey{place: place, states: map[string][]stateFile{}, heads: map[string][]head{}}
+	for _, prefix := range slices.Sorted(slices.Values(names)) {
+		if prefixPattern.MatchString(prefix) && s.readPrefix(ctx, prefix, source) {
+			s.Prefixes = append(s.Prefixes, prefix)
+		}
+	}
+	return s, ctx.Err()
+}
+
+// readPrefix reports whether a prefix may have a state of the chain.
+func (s *Survey) readPrefix(ctx context.Context, prefix string, source block.Hash) bool {
+	states, foreign, err := listStates(ctx, s.place, prefix)
+	if err != nil {
+		s.fault(prefix, err)
+		return true
+	}
+	s.foreign(foreign)
+	s.states[prefix] = states
+	otherChain := 0
+	for _, state := range states {
+		switch h, err := s.readHead(ctx, state.name); {
+		case err != nil:
+			s.fault(state.name, err)
+		case h.Source == source:
+			s.heads[prefix] = append(s.heads[prefix], h)
+		default:
+			otherChain++
+		}
+	}
+	if otherChain > 0 {
+		s.Ignored = append(s.Ignored,
+			fmt.Sprintf("%s: %d of its %d states have another genesis file", prefix, otherChain, len(states)))
+	}
+	return otherChain < len(states)
+}
+
+func (s *Survey) readHead(ctx context.Context, name string) (head, error) {
+	file, err := s.place.Open(ctx, name)
+	if err != nil {
+		return head{}, err
+	}
+	defer file.Close() //nolint:errcheck // only read from
+	return readHead(file)
+}
+
+func (s *Survey) fault(name string, err error) {
+	s.Faults = append(s.Faults, name+": "+errorText(err))
+}
+
+func (s *Survey) foreign(names []string) {
+	for _, name := range names {
+		s.Ignored = append(s.Ignored, name+": no file of `backup` has such a name")
+	}
+}
+
+// Choice is a prefix or a state that an operator can name.
+type Choice struct{ Name, Text string }
+
+// ChoiceError is returned when a restore would have to guess.
+type ChoiceError struct {
+	Cause   error
+	Choices []Choice
+}
+
+func (e *ChoiceError) Error() string { return e.Cause.Error() }
+
+// Prefix returns the prefix of a name of [Split], and the only prefix of the chain for "". The error may be a
+// [*ChoiceError].
+func (s *Survey) Prefix(name string, key Key) (string, error) {
+	prefix, _, _ := strings.Cut(name, "/")
+	switch {
+	case prefix != "":
+		return prefix, nil
+	case len(s.Prefixes) == 1:
+		return s.Prefixes[0], nil
+	case len(s.Prefixes) == 0:
+		return "", errors.New("there is no backup of the chain of this key")
+	}
+	e := &ChoiceError{Cause: errors.New("each recovery, restore or new backup key has begun a prefix")}
+	for _, prefix := range s.Prefixes {
+		text := "it cannot be read"
+		if states := s.states[prefix]; len(states) > 0 {
+			text = "up to " + states[0].String()
+		}
+		if !key.opens(prefix) {
+			text += ", for another backup key"
+		}
+		e.Choices = append(e.Choices, Choice{prefix, text})
+	}
+	return "", e
+}
+
+func (s stateFile) String() string {
+	return fmt.Sprintf("block %d, saved %s", s.height, s.time.UTC().Format(time.RFC3339))
+}
+
+// State returns the state that a name of [Split] means: the highest one of a prefix, if that is also the newest one.
+// The error may be a [*ChoiceError].
+func (s *Survey) State(name string, key Key) (string, error) {
+	prefix, err := s.Prefix(name, key)
+	if err != nil || strings.Contains(name, "/states/") {
+		return name, err
+	}
+	states := s.states[prefix]
+	if len(states) == 0 {
+		return "", fmt.Errorf("%s has no state", prefix)
+	}
+	highest, now := states[0], time.Now()
+	later := func(x stateFile) bool {
+		return x.height < highest.height && x.time.Sub(highest.time) > clockTolerance && !x.future(now)
+	}
+	switch {
+	case strings.HasSuffix(name, "/states"):
+		return "", s.Others(name, errors.New("this is the directory of the states"))
+	case highest.future(now) || slices.ContainsFunc(states, later):
+		return "", s.Others(prefix, errors.New("the highest state is not the newest one, so a clock was wrong or "+
+			"somebody has added a file"))
+	}
+	return highest.name, nil
+}
+
+// Others returns a [*ChoiceError] with the other states of the prefix of a name, or the cause if there are none.
+func (s *Survey) Others(name string, cause error) error {
+	prefix, _, _ := strings.Cut(name, "/")
+	e := &ChoiceError{Cause: cause}
+	for _, state := range s.states[prefix] {
+		if state.name != name {
+			e.Choices = append(e.Choices, Choice{state.name, state.String()})
+		}
+	}
+	if len(e.Choices) == 0 {
+		return cause
+	}
+	return e
+}

@@ -1,0 +1,115 @@
+package catchup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// Import stores the blocks of a history (package archive) that lead up to the lowest block of this node, and their
+// events. It skips all other entries, so the history may overlap, and have blocks of another history or of a forger.
+// What it has stored stays after an error, and the next Import goes on from there.
+func Import(ctx context.Context, deps Deps, history io.Reader) (api.ImportedHistory, error) {
+	im := &importer{Deps: deps, signers: deps.Chain.State().Signers()}
+	if deps.Retention.Blocks > 0 {
+		return im.result, api.Rejected("this node would prune the old blocks again: set retention.blocks to 0")
+	}
+	var err error
+	if im.lowest, err = deps.Store.Block(deps.Store.Base()); err != nil {
+		return im.result, err
+	}
+	errRead := archive.ReadHistory(history, func(b archive.OldBlock) error { return im.add(ctx, b) })
+	errStore := im.flush(ctx)
+	im.result.From, err = deps.Store.HistoryBase()
+	if err := errors.Join(errRead, errStore, err); err != nil {
+		return im.result, api.Rejected(fmt.Sprintf("%v; the node has the blocks from %d on", err, im.result.From))
+	}
+	return im.result, nil
+}
+
+// importer collects one batch of an Import.
+type importer struct {
+	Deps
+	signers block.Signers
+	lowest  *block.Block    // of the store, or of blocks
+	blocks  []block.Final   // descending
+	events  []*block.Events // unverified, and none below lowest
+	bytes   int
+	result  api.ImportedHistory
+}
+
+func (im *importer) add(ctx context.Context, b archive.OldBlock) error {
+	if b.Height() > 0 && b.Precedes(im.lowest, im.signers) {
+		im.lowest = b.Block
+		im.blocks = append(im.blocks, b.Final)
+		im.bytes += b.Block.Size() + blockCost
+	}
+	// The store may have the block without its events: the block of a state, or one of an interrupted import.
+	if b.Events != nil && b.Height() >= im.lowest.Header.Height {
+		im.events = append(im.events, b.Events)
+		im.bytes += b.Events.Size()
+	}
+	if im.bytes < batchBytes {
+		return nil
+	}
+	return im.flush(ctx)
+}
+
+// flush stores the batch, and then pauses as a Backfill does.
+func (im *importer) flush(ctx context.Context) error {
+	// A Backfill may have got some of the blocks from another member meanwhile.
+	base := im.Store.Base()
+	blocks := slices.DeleteFunc(im.blocks, func(f block.Final) bool { return f.Block.Header.Height >= base })
+	events, bytes := im.events, im.bytes
+	im.blocks = nil
+	im.events = nil
+	im.bytes = 0
+	if len(blocks) == 0 {
+		return im.prependEvents(events)
+	}
+	if im.Monitor.DiskLow() {
+		return errors.New("the disk is low on space")
+	}
+	slices.Reverse(blocks)
+	err := im.Store.PrependBlocks(blocks)
+	if errors.Is(err, blockstore.ErrNotParent) && im.Store.ReceiptBase() < im.Store.Base() {
+		return errors.New("this node has pruned blocks, and takes no older ones: import them on another node")
+	}
+	if err != nil {
+		return err
+	}
+	im.result.Blocks += uint64(len(blocks))
+	wait.Sleep(ctx, time.Duration(bytes)*time.Second/backfillRate)
+	return errors.Join(im.prependEvents(events), ctx.Err())
+}
+
+// prependEvents stores those events whose hashes lead up to the oldest stored ones.
+func (im *importer) prependEvents(candidates []*block.Events) error {
+	below, want, err := im.missingEvents()
+	if err != nil || below == 0 {
+		return err
+	}
+	for _, e := range candidates {
+		if e.Height >= below || e.Hash() != want {
+			continue
+		}
+		if err := im.Store.PrependEvents(below, e); err != nil {
+			return err
+		}
+		below = e.Height
+		want = e.Previous
+	}
+	if want.IsZero() {
+		return im.Store.PrependEvents(below, nil)
+	}
+	return nil
+}

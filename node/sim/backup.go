@@ -1,0 +1,159 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"filippo.io/age"
+
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/admin/backup"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// This file runs `baton backup` on the machines.
+
+// backupEvery is the period of the timers.
+const backupEvery = 400 * time.Millisecond
+
+// storage is the backup.Place of a cluster, with the key of its operator.
+type storage struct {
+	key backup.Key
+
+	mu    sync.Mutex
+	files map[string][]byte
+	// failEvery makes each nth write fail, unless it is 0.
+	failEvery, writes int
+}
+
+func (c *cluster) newStorage() *storage {
+	identity, errKey := age.GenerateX25519Identity()
+	executor, errChain := chain.New(c.genesis, c.apps()...)
+	if err := errors.Join(errKey, errChain); err != nil {
+		panic(err) // nodes run with this genesis
+	}
+	return &storage{key: backup.Key{Identity: identity, Source: executor.GenesisSource()}, files: map[string][]byte{}}
+}
+
+func (s *storage) setFailures(every int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failEvery = every
+}
+
+func (s *storage) List(_ context.Context, dir string) (names []string, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, path := range slices.Sorted(maps.Keys(s.files)) {
+		if rest, below := strings.CutPrefix(path, strings.TrimPrefix(dir+"/", "/")); below {
+			name, _, _ := strings.Cut(rest, "/")
+			names = append(names, name)
+		}
+	}
+	return slices.Compact(names), nil
+}
+
+func (s *storage) Put(ctx context.Context, name string, r io.Reader) error {
+	data, err := io.ReadAll(r)
+	<-time.After(20 * time.Millisecond)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.writes++; s.failEvery > 0 && s.writes%s.failEvery == 0 {
+		return errors.New("the place fails")
+	}
+	if err := errors.Join(err, ctx.Err()); err != nil {
+		return err
+	}
+	s.files[name] = data
+	return nil
+}
+
+func (s *storage) Open(_ context.Context, name string) (io.ReadCloser, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	data, found := s.files[name]
+	if !found {
+		return nil, fs.ErrNotExist
+	}
+	return io.NopCloser(bytes.NewReader(data)), nil
+}
+
+func (s *storage) Delete(_ context.Context, name string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.files, name)
+	return nil
+}
+
+// backedUpNode is the backup.Node of a process.
+type backedUpNode struct {
+	*node.Node
+	p *process
+}
+
+// ExportState reads the state at once, because a node that is killed closes its store under a slow reader.
+func (n backedUpNode) ExportState(ctx context.Context, w io.Writer) error {
+	var state bytes.Buffer
+	if err := n.Node.ExportState(ctx, &state); err != nil {
+		return err
+	}
+	_, err := state.WriteTo(w)
+	return err
+}
+
+func (n backedUpNode) Manifest(ctx context.Context) (*backup.Manifest, error) {
+	origin, errOrigin := recovery.AskOrigin(ctx, n.p.m.recoveryConfig(n.p))
+	genesis, errGenesis := json.Marshal(n.p.m.c.genesis)
+	return &backup.Manifest{Origin: origin, Genesis: genesis}, errors.Join(errOrigin, errGenesis)
+}
+
+// backUp runs `baton backup --scheduled` on a machine. The run ends with the process of the node.
+func (m *machine) backUp(to *storage) (backup.Result, error) {
+	n := m.node()
+	m.mu.Lock()
+	p := m.run
+	m.mu.Unlock()
+	if n == nil || p == nil {
+		return backup.Result{}, fmt.Errorf("%s does not run", m.id)
+	}
+	job := backup.Job{
+		Node: backedUpNode{n, p}, Place: to, Recipient: to.key.Identity.Recipient(), Source: to.key.Source, KeepDays: 1,
+		Scheduled: true,
+	}
+	res, err := job.Run(p.ctx)
+	m.c.logf("%s backs up: %+v: %v", m.id, res, err)
+	return res, err
+}
+
+// startTimers backs up on all processors until stop is called.
+func (c *cluster) startTimers(to *storage) (stop func()) {
+	stopped := make(chan struct{})
+	var timers sync.WaitGroup
+	for _, m := range c.machines {
+		timers.Go(func() {
+			for {
+				select {
+				case <-time.After(backupEvery):
+					_, _ = m.backUp(to) // the restore shows whether the good runs are enough
+				case <-stopped:
+					return
+				}
+			}
+		})
+	}
+	return func() {
+		close(stopped)
+		timers.Wait()
+	}
+}

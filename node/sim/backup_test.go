@@ -1,0 +1,61 @@
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// The operator restores under load, once with a short chain and once with nodes that prune.
+func TestRestoreUnderLoad(t *testing.T) {
+	if testing.Short() || raceEnabled {
+		t.Skip("too long for -short and -race")
+	}
+	for name, force := range map[string]float64{"all blocks": 0.5, "pruned": 0.1} {
+		t.Run(name, func(t *testing.T) {
+			plan := &Plan{Nodes: 3, Away: time.Second, Down: 1, Rate: 5, For: 3 * time.Second}
+			plan.Faults = []Fault{{ID: 1, At: 2 * time.Second, Kind: "restore-all", Other: 1, For: ms, Force: force}}
+			if text := violationsOfPlan(t, plan); text != "" {
+				t.Error(text)
+			}
+		})
+	}
+}
+
+// A node keeps the blocks that no backup has, over a restart, and warns. It gives them up when its disk is low.
+func TestPruningWaitsForBackups(t *testing.T) {
+	if testing.Short() || raceEnabled {
+		t.Skip("too long for -short and -race")
+	}
+	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+		d := &drill{disaster: p.newDisaster(&Fault{}), place: p.newStorage()}
+		d.setUp(true)
+		d.mark(50)
+		saved := p.leader()
+		res, err := saved.backUp(d.place)
+		if err != nil {
+			t.Fatal(err)
+		}
+		d.mark(retainedBlocks + 100)
+		p.restart(saved)
+		p.await("the node prunes what is saved", func() bool {
+			return saved.node() != nil && saved.node().Status().Base == res.Newest.Height+1
+		})
+		unsaved := p.without(saved)[0]
+		if base := unsaved.node().Status().Base; base > 1 {
+			p.problem("%s has seen no backup, and has pruned up to %d", unsaved.id, base)
+		}
+
+		p.halt(unsaved)
+		unsaved.config.Limits.FreeBytes = 1 << 50
+		unsaved.start()
+		p.await("a node whose disk is full prunes", func() bool {
+			return unsaved.node() != nil && unsaved.node().Status().Base > res.Newest.Height+1
+		})
+		if _, warns := health.Find(saved.node().Status().Problems, api.ReasonBackup); warns {
+			p.problem("%s warns of a new backup", saved.id)
+		}
+	})
+}

@@ -1,0 +1,254 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/backup"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// This file is the operator who follows node/docs/BACKUP.md.
+
+// retainedBlocks is the least retention that a node accepts.
+const retainedBlocks = 1000
+
+// drill is the course of one restore.
+type drill struct {
+	*disaster
+	place    *storage
+	receipts []api.Receipt // of a client whose transactions have events
+}
+
+// restoreAll backs the cluster up while its key, its version and its leader change. Then it loses all machines under
+// load, and restores. With a low force the nodes prune, and the first backup comes late.
+func (c *cluster) restoreAll(f *Fault, m, other *machine) {
+	if !c.mayRecover() {
+		return
+	}
+	d := &drill{disaster: c.newDisaster(f), place: c.newStorage()}
+	prunes := f.Force < 0.25
+	d.setUp(prunes)
+	if prunes {
+		d.mark(retainedBlocks + 100)
+		c.restart(other)
+	}
+	d.place.setFailures(oneOf(d.rng, 0, 3, 7))
+	stopTimers := c.startTimers(d.place)
+	for _, i := range d.rng.Perm(len(drillEvents))[:2+d.rng.IntN(3)] {
+		d.mark(5)
+		drillEvents[i](c, f, c.processor(m), other)
+		d.mark(5)
+		c.await("the cluster is whole again", func() bool { return c.active.Load() == 0 && d.whole() })
+	}
+	d.place.setFailures(0)
+	c.await("the place has all blocks", d.savedAll)
+	if prunes {
+		c.await("the nodes prune", func() bool { n := other.node(); return n != nil && n.Status().Base > 1 })
+	}
+	d.mark(5)
+	<-time.After(between(d.rng, 0, backupEvery))
+	for _, m := range c.machines {
+		m.kill(true)
+	}
+	stopTimers()
+	c.endLoad()
+	if err := d.restore(); err != nil {
+		c.problem("F7: %v", err)
+	}
+}
+
+// drillEvents happen while the timers run.
+var drillEvents = []func(c *cluster, f *Fault, m, other *machine){
+	(*cluster).rotateKey,
+	(*cluster).upgrade,
+	func(c *cluster, f *Fault, _, _ *machine) {
+		if l := c.leader(); l != nil {
+			c.takeDown(f, l, func() { l.kill(true) })
+		}
+	},
+	func(c *cluster, _ *Fault, m, _ *machine) { // a new leader that may still lack old blocks and events
+		c.halt(m)
+		m.empty()
+		m.start()
+		c.await(m.id+" leads", func() bool {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			defer cancel()
+			l := c.leader()
+			return l == m || l != nil && l.node().LeaderTransfer(ctx, m.id) == nil
+		})
+	},
+}
+
+// whole reports whether all machines vote and are ready. They may lack old blocks.
+func (d *drill) whole() bool { return d.vote(d.machines) && allReady(d.machines) }
+
+// setUp changes the settings of the nodes.
+func (d *drill) setUp(prunes bool) {
+	for _, m := range d.machines {
+		d.halt(m)
+		m.config.BackedUp = true
+		if prunes {
+			m.config.Retention.Blocks = retainedBlocks
+		}
+		m.start()
+		d.await(m.id+" votes again", d.allVote)
+	}
+}
+
+// mark sends transactions with an event, one after the other.
+func (d *drill) mark(count int) {
+	key := newKey(d.seed, 8, len(d.histories))
+	for range count {
+		message := json.RawMessage(`{"type":"mark"}`)
+		tx, err := client.Build(client.Chain{ID: chainID}, key, uint64(len(d.receipts)), 0, message)
+		if err != nil {
+			panic(err)
+		}
+		d.await("a transaction is final", func() bool {
+			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+			defer cancel()
+			l := d.leader()
+			if l == nil {
+				return false
+			}
+			receipt, err := l.node().Submit(ctx, tx)
+			if err == nil {
+				d.receipts = append(d.receipts, receipt)
+			}
+			return err == nil
+		})
+	}
+}
+
+// savedAll reports whether a node has seen a state of the last mark or a later one, with all blocks below it.
+func (d *drill) savedAll() bool {
+	l := d.leader()
+	if l == nil {
+		return false
+	}
+	status, err := l.node().BackupStatus(context.Background())
+	newest := status.Record.Newest
+	return err == nil && newest.From == 1 && newest.Height >= d.receipts[len(d.receipts)-1].Height
+}
+
+// restore forms a cluster of new machines from the highest state, or from an older one, and imports the old blocks.
+func (d *drill) restore() error {
+	ctx := context.Background()
+	survey, err := backup.NewSurvey(ctx, d.place, d.place.key.Source)
+	if err != nil {
+		return err
+	}
+	state, revoked, err := d.openState(ctx, survey)
+	if err != nil {
+		return err
+	}
+	defer state.Close() //nolint:errcheck // only read from
+	saved := state.Block.Header.Height
+	d.logf("the operator restores %s", state.Name)
+	first := d.machines[0]
+	d.archives[first] = &bytes.Buffer{}
+	if _, err := io.Copy(d.archives[first], state.Archive); err != nil {
+		return err
+	}
+	d.origin = &state.Origin
+	d.writeFiles(state)
+	for _, m := range d.replicas {
+		d.halt(m)
+	}
+	f := d.formCluster(d.machines)
+	if f == nil {
+		return nil
+	}
+	if f.Tip.Height < saved {
+		return fmt.Errorf("the restore of block %d ends with block %d", saved, f.Tip.Height)
+	}
+	for _, h := range d.histories[:len(d.histories)-1] {
+		h.Lose(f.LostFrom)
+	}
+	if revoked {
+		d.rotateUntilDone(first, true, false)
+	}
+	d.beginLoad(d.machines)
+	err = d.importHistory(ctx, survey, saved)
+	for _, m := range d.machines {
+		m.config.Sync.GenesisRoot = "" // later faults import archives from block 1 on
+	}
+	d.startReplicas()
+	return err
+}
+
+// openState opens the highest state, or goes back to an older one. revoked is set if that has needed force.
+func (d *drill) openState(ctx context.Context, survey *backup.Survey) (_ *backup.State, revoked bool, _ error) {
+	key := d.place.key
+	name, err := survey.State("", key)
+	if err != nil {
+		return nil, false, err
+	}
+	older, exist := errors.AsType[*backup.ChoiceError](survey.Others(name, io.EOF))
+	goesBack := exist && d.rng.IntN(3) == 0
+	if goesBack {
+		name = oneOf(d.rng, older.Choices...).Name
+	}
+	trust := backup.Trust{Key: key, Apps: d.apps()}
+	state, err := survey.Open(ctx, name, trust)
+	if trust.AcceptRevoked = goesBack && errors.Is(err, backup.ErrRevoked); trust.AcceptRevoked {
+		state, err = survey.Open(ctx, name, trust)
+	}
+	return state, trust.AcceptRevoked, err
+}
+
+// writeFiles gives the machines empty disks, and the files that `restore` writes.
+func (d *drill) writeFiles(state *backup.State) {
+	for _, m := range d.machines {
+		d.fates[m] = replaced
+		m.wipe()
+		*m.config = d.withNewKey(*m.config)
+		m.config.ProcessorKey = state.Signer
+		m.config.ProcessorKeyFrom = max(state.SignerFrom, 1)
+		m.config.Retention.Blocks = 0
+		m.config.Sync.GenesisRoot = state.Zero.Header.StateRoot.String()
+		m.config.BackedUp = false
+	}
+	for _, m := range d.machines {
+		*m.config = layout(*m.config, m.addr, d.machines)
+	}
+}
+
+// importHistory feeds the old blocks to one node, and waits until every node has every receipt up to the saved height.
+func (d *drill) importHistory(ctx context.Context, survey *backup.Survey, saved block.Height) error {
+	var history bytes.Buffer
+	if err := survey.WriteHistory(ctx, &history, survey.Prefixes[0], d.place.key); err != nil || len(survey.Faults) > 0 {
+		return errors.Join(err, fmt.Errorf("faults of the place: %q", survey.Faults))
+	}
+	d.await("all machines vote after the restore", d.whole)
+	n := oneOf(d.rng, d.machines...).node()
+	_, _ = n.ImportHistory(ctx, bytes.NewReader(history.Bytes()[:d.rng.IntN(history.Len())])) // ssh breaks
+	if imported, err := n.ImportHistory(ctx, &history); err != nil || imported.From != 1 {
+		return errors.Join(err, fmt.Errorf("the import ends with %+v", imported))
+	}
+	d.await("all nodes have the old blocks and events", func() bool {
+		return !slices.ContainsFunc(d.machines, func(m *machine) bool {
+			status, err := m.node().BackupStatus(ctx)
+			return err != nil || status.Blocks.From > 1
+		})
+	})
+	for _, m := range d.machines {
+		for _, want := range d.receipts {
+			got, found, err := m.node().Receipt(ctx, want.Hash)
+			if found != (want.Height <= saved) || err != nil || found && !reflect.DeepEqual(got, want) {
+				return errors.Join(err, fmt.Errorf("after the restore of block %d, %s has %+v for %+v", saved, m.id, got, want))
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,182 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/bench/internal/load"
+	"github.com/baton-ha/baton/node/bench/internal/proc"
+	"github.com/baton-ha/baton/raftify/wait"
+)
+
+// newBlocks is the number of blocks between two measured backups.
+const newBlocks = 1000
+
+// backupBench is a cluster that is backed up to a directory.
+type backupBench struct {
+	*system
+	baton, dir string
+	rate       float64
+}
+
+// runBackup measures what a backup and the installation of its state cost, at several lengths of the chain.
+func runBackup(ctx context.Context, bed *testbed, args []string) error {
+	fs := bed.flags("bench backup", 17900)
+	fs.StringVar(&bed.baton, "baton", "bin/baton", "baton binary to measure")
+	accounts := fs.Int("accounts", 100_000, "number of accounts in the state")
+	lengths := fs.String("blocks", "2000,30000", "lengths of the chain, separated by commas")
+	rounds := fs.Int("rounds", 3, "number of rounds at each length; the report has their medians")
+	rate := fs.Float64("rate", 300, "payments a second while the latency is measured")
+	if err := bed.open(fs, args); err != nil {
+		return err
+	}
+	s, err := bed.addBaton("baton", bed.baton, config.InitOptions{Out: filepath.Join(bed.dir, "baton"), Fund: funds()})
+	if err != nil {
+		return err
+	}
+	b := &backupBench{system: s, baton: bed.baton, dir: bed.dir, rate: *rate}
+	if err := errors.Join(b.configure(ctx), s.start(ctx)); err != nil {
+		return err
+	}
+	if s.nonces, err = load.Fill(ctx, chainID, s.addrs(), *accounts); err != nil {
+		return err
+	}
+	fmt.Printf("%d accounts, %d new blocks for each run; medians of %d rounds\n", *accounts, newBlocks, *rounds)
+	fmt.Println("  blocks   CPU of a run   saved   CPU of restore   p99 without   with a run")
+	for text := range strings.SplitSeq(*lengths, ",") {
+		length, err := strconv.ParseUint(text, 10, 64)
+		if err == nil {
+			err = b.measure(ctx, length, *rounds)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return s.check(ctx, s.nonces)
+}
+
+func (b *backupBench) path(name string) string { return filepath.Join(b.dir, name) }
+
+func (b *backupBench) configure(ctx context.Context) error {
+	recipient, _, err := b.command(ctx, "key", "backup", "--genesis", b.path("baton/genesis.json"), "--out", b.path("key"))
+	for _, n := range b.Nodes {
+		err = errors.Join(err, n.Configure("backup", "to", b.path("place")),
+			n.Configure("backup", "recipient", string(bytes.TrimSpace(recipient))))
+	}
+	return errors.Join(err, os.Mkdir(b.path("place"), 0o700))
+}
+
+// command runs baton with the priority of baton-backup.service. It returns the output, and the CPU time in seconds.
+func (b *backupBench) command(ctx context.Context, args ...string) (out []byte, cpu float64, err error) {
+	cmd := exec.CommandContext(ctx, "nice", append([]string{"-n", "10", b.baton}, args...)...)
+	cmd.Stderr = os.Stderr
+	if out, err = cmd.Output(); err != nil {
+		return nil, 0, fmt.Errorf("baton %s: %w", args[0], err)
+	}
+	return out, (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds(), nil
+}
+
+// measure prints the row of one length of the chain.
+func (b *backupBench) measure(ctx context.Context, length uint64, rounds int) error {
+	st, err := b.await(ctx, true)
+	if err != nil {
+		return err
+	}
+	if err := b.grow(ctx, st.leader, int(max(length, st.height)-st.height)); err != nil {
+		return err
+	}
+	var cpu, sizes, restores []float64
+	var without, with []time.Duration
+	for range rounds {
+		_, _, errOld := b.backUp(ctx, st.leader)
+		errGrow := b.grow(ctx, st.leader, newBlocks)
+		took, size, errRun := b.backUp(ctx, st.leader)
+		_, restore, errRestore := b.command(ctx, "restore", "--from", b.path("place"), "--key", b.path("key"),
+			"--hosts", "127.0.0.1", "--force", "listener", "--out", b.path("restored"))
+		quiet, during, errLatency := b.latencies(ctx, st.leader)
+		if err := errors.Join(errOld, errGrow, errRun, errRestore, errLatency, os.RemoveAll(b.path("restored"))); err != nil {
+			return err
+		}
+		cpu = append(cpu, took)
+		sizes = append(sizes, float64(size)/1e6)
+		restores = append(restores, restore)
+		without = append(without, quiet...)
+		with = append(with, during...)
+	}
+	slices.Sort(without)
+	slices.Sort(with)
+	before, after := percentile(without, 99), percentile(with, 99)
+	fmt.Printf("  %6d   %10.2f s   %.1f MB   %12.2f s   %8.1f ms   %.1f ms, x%.2f\n", length, median(cpu), median(sizes),
+		median(restores), before, after, after/before)
+	return nil
+}
+
+// grow adds blocks with one payment each.
+func (b *backupBench) grow(ctx context.Context, leader *launch.Node, blocks int) error {
+	probe, err := load.NewProbe(chainID, 0, b.addrs()[leader.Index], b.nonces[0])
+	if err != nil {
+		return err
+	}
+	defer probe.Close()
+	for ; blocks > 0 && err == nil; blocks-- {
+		_, err = probe.Send(ctx)
+	}
+	b.nonces[0] = probe.Nonce()
+	return err
+}
+
+// backUp runs one backup. It returns the CPU time of the command and of the node in seconds, and the saved bytes.
+func (b *backupBench) backUp(ctx context.Context, n *launch.Node) (cpu float64, size int64, err error) {
+	own, errStatus := status(ctx, n)
+	before, errBefore := proc.Read([]int{own.PID})
+	out, cpu, errRun := b.command(ctx, "backup", "--config", n.Config, "--json")
+	after, errAfter := proc.Read([]int{own.PID})
+	var result struct{ Bytes int64 }
+	if err := errors.Join(errStatus, errBefore, errRun, errAfter, json.Unmarshal(out, &result)); err != nil {
+		return 0, 0, err
+	}
+	use := after.Since(before)
+	return cpu + use.PIDs[0]*use.Seconds, result.Bytes, nil
+}
+
+// latencies returns those of payments during a backup, and those of a period of the same length after it.
+func (b *backupBench) latencies(ctx context.Context, leader *launch.Node) (quiet, during []time.Duration, err error) {
+	const connected = time.Second
+	const users = 16
+	nonces := b.nonces
+	b.nonces = nonces[:users]
+	c, err := newClients(b.system, 0)
+	if b.nonces = nonces; err != nil {
+		return nil, nil, err
+	}
+	defer c.close()
+	var began, ended time.Time
+	calls, err := c.run(ctx, b.rate, func() error {
+		wait.Sleep(ctx, connected)
+		began = time.Now()
+		_, _, err := b.backUp(ctx, leader)
+		ended = time.Now()
+		wait.Sleep(ctx, ended.Sub(began))
+		return err
+	})
+	for _, call := range calls {
+		if took := call.ended.Sub(call.began); call.began.After(ended) {
+			quiet = append(quiet, took)
+		} else if call.began.After(began) {
+			during = append(during, took)
+		}
+	}
+	return quiet, during, err
+}
