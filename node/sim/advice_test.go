@@ -447,7 +447,8 @@ func TestEveryAdviceIsFollowed(t *testing.T) {
 		api.ReasonQuery:        "TestMistakeQuery",
 		api.ReasonIndex:        "TestDatabaseFails",
 		api.ReasonWebhook:      "TestWebhook",
-		api.ReasonCertificate:  "TestCertificateExpiry",
+		api.ReasonCertificate:  "TestAdviceForCertificates",
+		api.ReasonBackup:       "TestBackupsGoOnAfterTrouble",
 	}
 	// The advice of these only says where to look, or to wait, or what the service manager does.
 	noRemedy := []api.Reason{

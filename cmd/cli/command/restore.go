@@ -22,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 // The directory that `restore` writes for `recover start --restored`, and its files.
@@ -89,11 +90,11 @@ func newRestoreCmd(p *Program) *cobra.Command {
 
 // firstListening returns the first address that accepts a connection, or "".
 func firstListening(ctx context.Context, addrs []string) string {
-	dialer, found := net.Dialer{Timeout: 3 * time.Second}, make([]string, len(addrs))
+	found := make([]string, len(addrs))
 	var dials sync.WaitGroup
 	for i, addr := range addrs {
 		dials.Go(func() {
-			if conn, err := dialer.DialContext(ctx, "tcp", addr); err == nil {
+			if conn, err := reachable.Dial(ctx, new(net.Dialer).DialContext, "tcp", addr, 3*time.Second); err == nil {
 				found[i] = addr
 				_ = conn.Close()
 			}

@@ -30,7 +30,6 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/health"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/catchup/repair"
@@ -63,10 +62,7 @@ type Deps struct {
 
 // hasSpace reports whether the disk has room for old blocks and events. The last free space is for new blocks: a
 // write that fails ends the node (PROTOCOL R24).
-func (d *Deps) hasSpace() bool {
-	_, low := health.Find(d.Monitor.Problems(), api.ReasonDiskLow, api.ReasonDiskFull)
-	return !low
-}
+func (d *Deps) hasSpace() bool { return !d.Monitor.DiskLow() }
 
 // Chain is the final chain of this node, see [execution.FinalChain].
 type Chain interface {

@@ -76,7 +76,7 @@ func (im *importer) flush(ctx context.Context) error {
 	if len(blocks) == 0 {
 		return im.prependEvents(events)
 	}
-	if im.Monitor.DiskLow() {
+	if !im.hasSpace() {
 		return errors.New("the disk is low on space")
 	}
 	slices.Reverse(blocks)
