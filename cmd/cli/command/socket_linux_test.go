@@ -15,15 +15,15 @@ func TestStandbyServesTheAdminSocket(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	p, old := batonProgram(), newSite(t, 1)
+	old := newSite(t, 1)
 	old.start()
 	old.pay()
-	old.backUp(p, 0)
+	old.backUp(0)
 	old.pay() // the restored cluster lacks this block
 	old.stop()
 	next, restore := old.successor(1)
 	good(t, restore...)
-	next.recoverAll(p)
+	next.recoverAll()
 	next.pay()
 
 	line := good(t, "token", "issue", "--name", "shop", "--scopes", "read", "--out", old.dir+"/shop.token")
