@@ -51,7 +51,7 @@ groups:
           summary: "{{ $labels.instance }} reports {{ $labels.reason }}"
           description: "`baton status` on that machine has the details and the next step."
       - alert: BatonNodeProblem
-        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|udp_lost|disk_low|clock|application|certificate|index_behind|webhook|bridge|other_program|nondeterminism|handler|query|scheduled|replica"} == 1
+        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|udp_lost|disk_low|clock|application|backup|certificate|index_behind|webhook|bridge|other_program|nondeterminism|handler|query|scheduled|replica"} == 1
         for: 10m
         labels: {severity: warning}
         annotations:

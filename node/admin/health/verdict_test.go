@@ -60,7 +60,7 @@ func TestJudge(t *testing.T) {
 		{func(c *api.Cluster) { kill(c, 4) }, 1, "4 of 5 voters, 1 more may fail. Silent: n5 (h5)", "replace"},
 		{func(c *api.Cluster) { demoteTwo(c); kill(c, 3, 4) }, 1, "WARNING: 3 of 5 machines, 3 of 3 voters", "replace"},
 		{
-			func(c *api.Cluster) { demoteTwo(c); kill(c, 0, 2); c.Leader = "" },
+			func(c *api.Cluster) { demoteTwo(c); kill(c, 0, 2); c.Leader, c.LeaderlessMs = "", 13000 },
 			2, "3 of 5 machines, 1 of 3 voters answers, 2 are needed", "recover",
 		},
 		{func(c *api.Cluster) { c.Members[4] = api.ClusterMember{ID: "n5", Held: true} }, 0, "OK: 4 of 4", ""},
