@@ -178,12 +178,18 @@ func (e *Executor) genesisHash() (block.Hash, error) {
 // all states after it read their stored nodes from store, and have the options. It returns [ErrNoCode], or an error of
 // the App. After [Executor.AssumeGenesis] it calls no App, and the state is an adopted one.
 func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*block.Block, *State, error) {
-	g := e.genesis
-	if !e.genesisRoot.IsZero() {
-		b := g.block(e.genesisRoot)
-		st, err := e.AdoptGenesis(b)
-		return b, st, err
+	if e.genesisRoot.IsZero() {
+		return e.ExecuteGenesis(store, opts...)
 	}
+	b := e.genesis.block(e.genesisRoot)
+	st, err := e.AdoptGenesis(b)
+	return b, st, err
+}
+
+// ExecuteGenesis is [Executor.Genesis], and always calls the App. After [Executor.AssumeGenesis] it returns
+// [ErrBadGenesis] if the App makes another state now.
+func (e *Executor) ExecuteGenesis(store merkle.NodeStore, opts ...merkle.Option) (*block.Block, *State, error) {
+	g := e.genesis
 	if e.codeFor(g.ChainVersion) == nil {
 		return nil, nil, fmt.Errorf("%w: the chain begins with %q", ErrNoCode, g.ChainVersion)
 	}
@@ -227,6 +233,9 @@ func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*bloc
 		return nil, nil, err
 	}
 	b := g.block(block.Hash(tree.Root()))
+	if !e.genesisRoot.IsZero() && b.Header.StateRoot != e.genesisRoot {
+		return nil, nil, fmt.Errorf("%w: the state of block 0 is not that of sync.genesis_root", ErrBadGenesis)
+	}
 	e.SetGenesisHash(b.Hash())
 	return b, &State{blockHash: b.Hash(), timeMs: timeMs, tree: tree, params: p}, nil
 }

@@ -180,9 +180,6 @@ func (d *drill) restore() error {
 	}
 	d.beginLoad(d.machines)
 	err = d.importHistory(ctx, survey, saved)
-	for _, m := range d.machines {
-		m.config.Sync.GenesisRoot = "" // later faults import archives from block 1 on
-	}
 	d.startReplicas()
 	return err
 }

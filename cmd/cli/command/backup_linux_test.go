@@ -187,6 +187,18 @@ func TestBackupWithBadFiles(t *testing.T) {
 	clitest.MustHave(t, s.fails(restore()...), "not the newest one", misdated, highest)
 	s.must(s.place().Delete(t.Context(), misdated))
 
+	// An old state does not pass for a new one, and no name keeps a node from saving its blocks.
+	renamed := prefix + "/states/000000000099-" + time.Now().UTC().Format("20060102T150405.000Z") + "-node1"
+	claim := prefix + "/blocks/000000000000/000000000004-000000009999-thief"
+	s.put(renamed, s.read(runs[0].State))
+	s.put(claim, nil)
+	clitest.MustHave(t, s.fails(restore()...), "forged or renamed: it has block 1")
+	s.pay()
+	if res := s.backUp(0); res.Blocks != 1 || res.Newest.Height != 4 {
+		t.Errorf("%+v", res)
+	}
+	s.must(errors.Join(s.place().Delete(t.Context(), renamed), s.place().Delete(t.Context(), claim)))
+
 	// Foreign files change nothing.
 	s.put(prefix+"/states/notes.txt", whole)
 	clitest.MustHave(t, s.warns(s.verify()...), "is good", "notes.txt")
@@ -199,8 +211,10 @@ func TestBackupWithBadFiles(t *testing.T) {
 	s.good(restore()...)
 	clitest.MustHave(t, s.fails(s.verify()...), path.Base(segments[1]), "can be restored", "--recheck")
 	s.must(s.place().Delete(t.Context(), segments[1]))
-	clitest.MustHave(t, s.fails(s.verify()...), "blocks 2 to 2 are missing")
-	if res := s.backUp(0, "--recheck"); res.Blocks != 1 {
+	clitest.MustHave(t, s.fails(s.verify()...), "block 2 is missing")
+	s.must(s.place().Delete(t.Context(), segments[0]))
+	clitest.MustHave(t, s.fails(s.verify()...), "block 2 is missing") // although no lower one shows that
+	if res := s.backUp(0, "--recheck"); res.Blocks != 2 {
 		t.Errorf("%+v", res)
 	}
 	clitest.MustHave(t, s.good(s.verify()...), "the blocks from 1 on")

@@ -283,6 +283,16 @@ func TestRestoreOfAnOlderState(t *testing.T) {
 	clitest.MustHave(t, third.importBlocks(later.Prefix), "still lacks those below")
 	clitest.MustHave(t, third.importBlocks(yesterday.Prefix), "imported 2 blocks", "all blocks")
 	third.wantPaid(4)
+
+	// A restored node can still execute the chain from block 1 on.
+	export := filepath.Join(t.TempDir(), "export")
+	third.stop()
+	third.good(third.on(0, "block export --out "+export)...)
+	third.must(os.RemoveAll(third.file(0, "data")))
+	third.good(third.on(0, "recover start --chain-id mine --from "+export)...)
+	third.start()
+	third.pay()
+	third.wantPaid(5)
 }
 
 // A thief has a copy of a node's files, and may write to the place.

@@ -376,6 +376,9 @@ func (im *Importer) execute(ctx context.Context, e Entry) error {
 		}
 		return im.checkStored(b)
 	}
+	if err := im.makeGenesisState(ctx); err != nil {
+		return fmt.Errorf("%w: use another program, or an archive that starts with a later state", err)
+	}
 	st, err := im.ex.Apply(im.st, b)
 	if chain.IsRefusal(err) {
 		return fmt.Errorf("%w: %w; only a new directory that begins with a later state can pass it",
@@ -402,6 +405,19 @@ func (im *Importer) execute(ctx context.Context, e Entry) error {
 		return nil
 	}
 	return im.flush(ctx)
+}
+
+// makeGenesisState replaces an adopted state by the real one, on which block 1 can be executed.
+func (im *Importer) makeGenesisState(ctx context.Context) error {
+	if !im.st.Adopted() {
+		return nil
+	}
+	_, st, err := im.ex.ExecuteGenesis(im.store, im.opts...)
+	if err != nil {
+		return err
+	}
+	im.st = st
+	return im.save(ctx, st.Map()) // an interrupted import continues from here
 }
 
 // flush writes the pending blocks, their signatures and their commit in one batch. It then saves the state if a

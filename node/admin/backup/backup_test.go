@@ -217,6 +217,18 @@ func TestFollowerSavesOnlyWhatTheLeaderLacks(t *testing.T) {
 	}
 }
 
+// A node that has pruned still finds the older blocks in the place.
+func TestRecordReachesBelowTheNode(t *testing.T) {
+	place := newNamesOnly()
+	job, n, _ := scheduled(t, place, api.HeightRange{From: 1, To: 25_000})
+	mustRun(t, job)
+	n.status.Record.Saved = nil
+	n.status.Blocks.From = 24_000
+	if res := mustRun(t, job); res.Blocks != 0 || res.Newest.From != 1 {
+		t.Errorf("%+v", res)
+	}
+}
+
 func TestLargeStateIsSavedLessOften(t *testing.T) {
 	place := newNamesOnly()
 	job, n, prefix := scheduled(t, place, api.HeightRange{From: 1, To: 9})

@@ -19,9 +19,10 @@
 // that key. They decide by the names alone, and a restore believes no name.
 //
 //	state   = "baton/backup/1\n" || u32 length || head || age(u32 length || zstd(manifest) || archive)
+//	head    = hash of the genesis file || hash of block 0 || encoded rotations (package block)
 //	segment = age(history)
 //
-// Head and manifest are JSON, and package archive has the other two formats. The head is not encrypted, so that a
+// The manifest is JSON, and package archive has the other two formats. The head is not encrypted, so that a
 // rotation counts against a forged state whichever backup key the operator holds.
 //
 // # Limits

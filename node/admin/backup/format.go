@@ -3,11 +3,13 @@ package backup
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"filippo.io/age"
@@ -19,16 +21,32 @@ import (
 
 const (
 	magic            = "baton/backup/1\n"
-	maxHeadBytes     = 32 << 20
+	maxHeadBytes     = 2*block.HashBytes + block.MaxRotations*block.MaxRotationBytes
 	maxManifestBytes = 256 << 20
 )
 
 // head is the part of a state that everybody can read. Its rotations prove themselves.
 type head struct {
-	// Source is the hash of the content of the genesis file, see Key. Genesis is the hash of block 0.
-	Source    block.Hash       `json:"source"`
-	Genesis   block.Hash       `json:"genesis"`
-	Rotations []block.Rotation `json:"rotations"`
+	// source is the hash of the content of the genesis file, see Key. genesis is the hash of block 0.
+	source, genesis block.Hash
+	rotations       string // encoded, so that heads can be compared
+}
+
+func newHead(source, genesis block.Hash, rotations []block.Rotation) head {
+	var encoded []byte
+	for _, r := range rotations {
+		encoded = append(encoded, r.Encode()...)
+	}
+	return head{source, genesis, string(encoded)}
+}
+
+// signers verifies the rotations, and returns them with the first key and the root keys of a list.
+func (h head) signers(of block.Signers) (block.Signers, error) {
+	rotations, err := block.DecodeRotations([]byte(h.rotations))
+	if err != nil {
+		return of, err
+	}
+	return block.Signers{First: of.First, Root: of.Root}.Merge(h.genesis, rotations)
 }
 
 // Manifest is the content of a state beside the chain.
@@ -46,10 +64,10 @@ type Manifest struct {
 
 // beginState writes a state up to its archive. The caller adds that, and closes the writer only if it is complete.
 func beginState(w io.Writer, to age.Recipient, h head, m *Manifest) (io.WriteCloser, error) {
-	public, errHead := json.Marshal(h)
+	public := slices.Concat(h.source[:], h.genesis[:], []byte(h.rotations))
 	manifest, errManifest := json.Marshal(m)
 	compressor, errZstd := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
-	if err := errors.Join(errHead, errManifest, errZstd); err != nil {
+	if err := errors.Join(errManifest, errZstd); err != nil {
 		return nil, err
 	}
 	if _, err := w.Write(appendSection([]byte(magic), public)); err != nil {
@@ -91,10 +109,11 @@ func readHead(r io.Reader) (h head, err error) {
 		return h, errors.New("damaged, no state of `backup`, or one of a newer program")
 	}
 	section, err := readSection(r, maxHeadBytes)
-	if err == nil {
-		err = json.Unmarshal(section, &h)
+	const hash = block.HashBytes
+	if err != nil || len(section) < 2*hash {
+		return h, damaged(cmp.Or(err, io.ErrUnexpectedEOF))
 	}
-	return h, damaged(err)
+	return head{block.Hash(section[:hash]), block.Hash(section[hash : 2*hash]), string(section[2*hash:])}, nil
 }
 
 // readManifest reads a state after its head, and returns a reader of its archive. The state is intact if that reader

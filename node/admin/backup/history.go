@@ -8,7 +8,6 @@ import (
 	"io"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/archive"
@@ -94,25 +93,24 @@ func (s *Survey) readSegment(ctx context.Context, name string, key Key, each fun
 
 // FollowHistory follows the hashes of the blocks and events in the segments, from an installed state downwards, as an
 // import after its restore would. It returns the lowest block that it reaches. It adds segments that do not fit, and
-// missing ones between others, to the faults.
+// missing ones, to the faults.
 func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.State, key Key) (block.Height, error) {
 	lowest, top := state.Block, st.Height()
 	_, events, err := st.NewestEvents()
 	if err != nil {
 		return 0, err
 	}
-	prefix, _, _ := strings.Cut(state.Name, "/")
-	unfit := map[string]block.Height{} // segments with a block that is not the parent of lowest
-	var unreached block.Height         // the highest block below lowest that was seen
+	prefix := prefixIn(state.Name)
+	unfit := map[string]block.Height{}    // segments with a block that is not the parent of lowest
+	seen := cmp.Or(state.BlocksFrom, top) // the lowest block that a segment has, or had when the state was saved
 	err = s.readSegments(ctx, prefix, key, func(segment string, b archive.OldBlock) error {
 		switch h := b.Height(); {
 		case b.Precedes(lowest, state.signers):
 			lowest = b.Block
 		case h+1 == lowest.Header.Height:
 			unfit[segment] = h
-		case h < lowest.Header.Height && unfit[segment] == 0:
-			unreached = max(unreached, h)
 		}
+		seen = min(seen, max(b.Height(), 1))
 		if b.Events != nil && b.Height() <= top && b.Events.Hash() == events {
 			events = b.Events.Previous
 		}
@@ -122,9 +120,8 @@ func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.Stat
 		s.fault(segment, fmt.Errorf("its block %d is not of this history", h))
 	}
 	from := lowest.Header.Height
-	if unreached > 0 && unreached+1 < from {
-		s.fault(groupDir(prefix, from-1), fmt.Errorf("blocks %d to %d are missing, and hide all older ones", unreached+1,
-			from-1))
+	if seen < from {
+		s.fault(groupDir(prefix, from-1), fmt.Errorf("block %d is missing, and that hides all older ones", from-1))
 	}
 	if from == 1 && !events.IsZero() {
 		s.fault(prefix, errors.New("events of its blocks are missing"))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -66,6 +67,22 @@ func newStateFile(prefix string, h block.Height, t time.Time, node string) state
 	return stateFile{fmt.Sprintf("%s/states/%012d-%s-%s", prefix, h, t.UTC().Format(nameTime), node), h, t}
 }
 
+// parseState returns false for a name that no state has.
+func parseState(name string) (stateFile, bool) {
+	m := statePattern.FindStringSubmatch(path.Base(name))
+	if m == nil {
+		return stateFile{}, false
+	}
+	t, err := time.Parse(nameTime, m[2])
+	return stateFile{name, parseHeight(m[1]), t}, err == nil
+}
+
+// prefixIn returns the prefix of a name in the place.
+func prefixIn(name string) string {
+	prefix, _, _ := strings.Cut(name, "/")
+	return prefix
+}
+
 // future reports whether a state is dated after now. Then a clock is wrong, or has been.
 func (s stateFile) future(now time.Time) bool { return s.time.Sub(now) > clockTolerance }
 
@@ -73,15 +90,11 @@ func (s stateFile) future(now time.Time) bool { return s.time.Sub(now) > clockTo
 func listStates(ctx context.Context, place Place, prefix string) (states []stateFile, foreign []string, err error) {
 	names, err := place.List(ctx, prefix+"/states")
 	for _, name := range names {
-		s := stateFile{name: prefix + "/states/" + name}
-		if m := statePattern.FindStringSubmatch(name); m != nil {
-			s.height = parseHeight(m[1])
-			s.time, _ = time.Parse(nameTime, m[2]) // zero after an error
-		}
-		if s.time.IsZero() {
-			foreign = append(foreign, s.name)
-		} else {
+		name = prefix + "/states/" + name
+		if s, valid := parseState(name); valid {
 			states = append(states, s)
+		} else {
+			foreign = append(foreign, name)
 		}
 	}
 	slices.SortFunc(states, func(a, b stateFile) int {

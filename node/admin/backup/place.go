@@ -130,6 +130,9 @@ func syncDir(name string) error {
 
 // Open implements [Place].
 func (d Dir) Open(_ context.Context, name string) (io.ReadCloser, error) {
+	if info, err := os.Stat(d.path(name)); err == nil && !info.Mode().IsRegular() { // a pipe would block for ever
+		return nil, fmt.Errorf("%s is no regular file", d.path(name))
+	}
 	return os.Open(d.path(name))
 }
 

@@ -23,6 +23,9 @@ const (
 	// costFactor is how many times its cost a scheduled run waits after a state. The node and the command work at the
 	// same time, so 10 would not keep them below a tenth of a core.
 	costFactor = 15
+	// maxByteCost bounds the cost of a state by its size, because a pause of the machine is measured as work, too. It is
+	// about four times the usual cost.
+	maxByteCost = time.Microsecond
 	// maxRanges bounds the record. Only foreign names can cause so many gaps.
 	maxRanges = 64
 )
@@ -137,7 +140,7 @@ func (r *run) readStates(ctx context.Context) ([]stateFile, error) {
 		if s.name == record.State && !r.Recheck {
 			r.saved = record.Saved
 		}
-		if s.time.After(r.newest.time) && !s.future(r.start) {
+		if s.time.After(r.newest.time) && !s.future(r.start) && s.height <= r.status.Blocks.To {
 			r.newest = s
 		}
 	}
@@ -169,22 +172,24 @@ func (r *run) save(ctx context.Context, states []stateFile) error {
 	return err
 }
 
-// saveBlocks looks for the node's blocks up to the height top in the place, the newest first. Of those that are missing
-// it saves the ones up to the height own. It ends after a time.
+// saveBlocks looks for the blocks up to the height top in the place, the newest first. Of those that are missing it
+// saves the ones up to the height own. It ends at a missing block that the node lacks too, or after a time.
 func (r *run) saveBlocks(ctx context.Context, top, own block.Height, limit time.Duration) error {
 	listed := map[block.Height]bool{}
 	for began := time.Now(); time.Since(began) < limit; {
-		gap, found := r.saved.highestGap(api.HeightRange{From: r.status.Blocks.From, To: top})
+		gap, found := r.saved.highestGap(api.HeightRange{From: 1, To: top})
 		if !found {
 			break
 		}
 		group := groupOf(gap.To)
-		gap.From = max(gap.From, group)
+		gap.From = max(gap.From, group, r.status.Blocks.From)
 		var err error
 		switch {
 		case !listed[group]:
 			listed[group] = true
-			err = r.readGroup(ctx, group)
+			err = r.readGroup(ctx, group, top)
+		case gap.To < gap.From:
+			return nil
 		case gap.To > own:
 			top = max(own, gap.From-1)
 		default:
@@ -197,12 +202,15 @@ func (r *run) saveBlocks(ctx context.Context, top, own block.Height, limit time.
 	return nil
 }
 
-// readGroup adds the blocks that other runs have saved in a group.
-func (r *run) readGroup(ctx context.Context, group block.Height) error {
+// readGroup adds the blocks that other runs have saved in a group. It ignores a name with a block that this node has
+// not seen yet: if that name is wrong, the block would never be saved.
+func (r *run) readGroup(ctx context.Context, group, top block.Height) error {
 	segments, _, err := listSegments(ctx, r.Place, r.result.Prefix, group)
-	found := make([]api.HeightRange, len(segments))
-	for i, s := range segments {
-		found[i] = s.HeightRange
+	var found []api.HeightRange
+	for _, s := range segments {
+		if s.To <= max(top, r.status.Blocks.To) {
+			found = append(found, s.HeightRange)
+		}
 	}
 	r.saved = r.saved.with(found...)
 	return err
@@ -307,7 +315,7 @@ func (r *run) saveState(ctx context.Context, export *stateExport) error {
 		return fmt.Errorf("the node lacks the processor key of block %d, or that key has just been revoked", h)
 	}
 	file := archive.Stream(func(w io.Writer) error {
-		plain, err := beginState(w, r.Recipient, head{r.Source, status.Genesis, rotations}, m)
+		plain, err := beginState(w, r.Recipient, newHead(r.Source, status.Genesis, rotations), m)
 		if err != nil {
 			return err
 		}
@@ -321,6 +329,7 @@ func (r *run) saveState(ctx context.Context, export *stateExport) error {
 		r.cost = 0 // the next run tries again
 		return err
 	}
+	r.cost = min(r.cost, time.Duration(size)*maxByteCost)
 	r.newest = state
 	r.result.State = state.name
 	r.result.Bytes += size

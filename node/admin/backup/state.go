@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -63,6 +64,14 @@ type State struct {
 
 // Open opens a state and judges it (PROTOCOL F8). The error may be [ErrRevoked].
 func (s *Survey) Open(ctx context.Context, name string, t Trust) (*State, error) {
+	state, err := s.open(ctx, name, t)
+	if err == nil {
+		s.addAddresses(ctx, state, t)
+	}
+	return state, err
+}
+
+func (s *Survey) open(ctx context.Context, name string, t Trust) (*State, error) {
 	file, err := s.place.Open(ctx, name)
 	if err != nil {
 		return nil, err
@@ -75,7 +84,6 @@ func (s *Survey) Open(ctx context.Context, name string, t Trust) (*State, error)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), file.Close())
 	}
-	s.addAddresses(ctx, state, t.Key)
 	return state, nil
 }
 
@@ -103,8 +111,12 @@ func (s *State) read(file io.Reader, t Trust) error {
 		return err
 	}
 	s.executor.AssumeGenesis(s.Zero.Header.StateRoot)
-	if s.signers, err = genesis.Signers().Merge(s.Zero.Hash(), h.Rotations); err != nil {
-		return damaged(err)
+	if s.signers, err = h.signers(genesis.Signers()); err != nil || h.genesis != s.Zero.Hash() {
+		return damaged(cmp.Or(err, errors.New("its head has another block 0")))
+	}
+	// The state was chosen by its name. An old one must not pass for the newest.
+	if named, _ := parseState(s.Name); named.height != s.Block.Header.Height || named.time.UnixMilli() != s.Time.UnixMilli() {
+		return fmt.Errorf("forged or renamed: it has %v", stateFile{height: s.Block.Header.Height, time: s.Time})
 	}
 	// Everybody can encrypt for the recipient, and the blocks are public. Only a processor has the private key.
 	s.Signer = s.signer(first)
@@ -153,38 +165,27 @@ func (m *Manifest) signer(e archive.Entry) ed25519.PrivateKey {
 
 // checkSigner returns ErrRevoked if the place, or the operator, has a rotation that speaks against a state.
 func (s *Survey) checkSigner(state *State, known []block.Rotation) error {
-	own, _, _ := strings.Cut(state.Name, "/")
-	if err := state.checkRotations(head{Genesis: state.Zero.Hash(), Rotations: known}, true); err != nil {
+	others, err := block.Signers{First: state.signers.First, Root: state.signers.Root}.Merge(state.Zero.Hash(), known)
+	if err == nil {
+		err = state.checkRotations(others, true)
+	}
+	if err != nil {
 		return err
 	}
-	for _, prefix := range s.Prefixes {
-		for _, h := range slices.CompactFunc(slices.Clone(s.heads[prefix]), sameRotations) {
-			err := state.checkRotations(h, prefix == own)
-			if errors.Is(err, ErrRevoked) {
-				return fmt.Errorf("%w, as a state in %s shows", err, prefix)
-			}
-			if err != nil {
-				s.fault(prefix, fmt.Errorf("a state is damaged or forged: %w", err))
-			}
+	for _, h := range s.heads {
+		// The head's own hash of block 0 counts here: with another block 0 a thief could make all rotations look invalid.
+		if others, err := h.signers(state.signers); err != nil {
+			s.fault(h.state, damaged(err))
+		} else if err := state.checkRotations(others, prefixIn(h.state) == prefixIn(state.Name)); err != nil {
+			return fmt.Errorf("%w, as %s shows", err, h.state)
 		}
 	}
 	return nil
 }
 
-func sameRotations(a, b head) bool {
-	return a.Genesis == b.Genesis && slices.EqualFunc(a.Rotations, b.Rotations, func(x, y block.Rotation) bool {
-		return bytes.Equal(x.Encode(), y.Encode())
-	})
-}
-
-// checkRotations compares the signer of a state with the rotations of a head. A grant of the root keys counts from
-// every history of the chain. Other rotations count only from the same one, because a recovery may have lost them.
-func (s *State) checkRotations(h head, sameHistory bool) error {
-	// The head's own hash of block 0 counts here: with another block 0 a thief could make all rotations look invalid.
-	other, err := block.Signers{First: s.signers.First, Root: s.signers.Root}.Merge(h.Genesis, h.Rotations)
-	if err != nil {
-		return err
-	}
+// checkRotations compares the signer of a state with another verified list. A grant of the root keys counts from every
+// history of the chain. Other rotations count only from the same one, because a recovery may have lost them.
+func (s *State) checkRotations(other block.Signers, sameHistory bool) error {
 	if signer, _ := s.signers.Find(block.KeyOf(s.Signer)); other.Newest().Serial > signer.Serial {
 		return fmt.Errorf("%w: the root keys have revoked it", ErrRevoked)
 	}
@@ -192,42 +193,31 @@ func (s *State) checkRotations(h head, sameHistory bool) error {
 		return nil
 	}
 	height := s.Block.Header.Height
-	newer, err := s.signers.Merge(s.Zero.Hash(), h.Rotations)
+	newer, err := s.signers.Merge(s.Zero.Hash(), other.Rotations)
 	if err != nil || newer.At(height) != block.KeyOf(s.Signer) {
 		return fmt.Errorf("%w: block %d has another key", ErrRevoked, height)
 	}
 	return nil
 }
 
-// addAddresses adds the addresses in the highest state of each prefix to the origin of a state. Members may have moved
-// since, or the cluster of an earlier restore may run.
-func (s *Survey) addAddresses(ctx context.Context, to *State, key Key) {
+// addAddresses adds the addresses in the highest good state of each prefix to the origin of a state. Members may have
+// moved since, or the cluster of an earlier restore may run.
+func (s *Survey) addAddresses(ctx context.Context, to *State, t Trust) {
 	for _, prefix := range s.Prefixes {
-		for _, state := range s.states[prefix] {
-			if state.name == to.Name || !key.opens(prefix) {
+		for _, file := range s.states[prefix] {
+			if file.name == to.Name || !t.Key.opens(prefix) {
 				break
 			}
-			if m, err := s.readManifest(ctx, state.name, key); err == nil { // damage is a reason to name an older state
-				to.Origin.Addresses = append(to.Origin.Addresses, m.Origin.Addresses...)
+			other, err := s.open(ctx, file.name, t)
+			if err == nil {
+				to.Origin.Addresses = append(to.Origin.Addresses, other.Origin.Addresses...)
+				_ = other.Close() // only read from
 				break
 			}
 		}
 	}
 	slices.Sort(to.Origin.Addresses)
 	to.Origin.Addresses = slices.Compact(to.Origin.Addresses)
-}
-
-func (s *Survey) readManifest(ctx context.Context, name string, key Key) (*Manifest, error) {
-	file, err := s.place.Open(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close() //nolint:errcheck // only read from
-	if _, err := readHead(file); err != nil {
-		return nil, err
-	}
-	m, _, err := readManifest(file, key.Identity)
-	return m, err
 }
 
 // Install verifies the state by installing it in an empty store, and returns it.

@@ -21,7 +21,13 @@ type Survey struct {
 
 	place  Place
 	states map[string][]stateFile // by prefix, the highest one first
-	heads  map[string][]head      // by prefix
+	heads  []namedHead            // without those that equal the one before in their prefix
+}
+
+// namedHead is a head with the name of a state that has it.
+type namedHead struct {
+	head
+	state string
 }
 
 // NewSurvey reads the names and the heads of all states in a place. source is the hash of the content of the chain's
@@ -31,7 +37,7 @@ func NewSurvey(ctx context.Context, place Place, source block.Hash) (*Survey, er
 	if err != nil {
 		return nil, err
 	}
-	s := &Survey{place: place, states: map[string][]stateFile{}, heads: map[string][]head{}}
+	s := &Survey{place: place, states: map[string][]stateFile{}}
 	for _, prefix := range slices.Sorted(slices.Values(names)) {
 		if prefixPattern.MatchString(prefix) && s.readPrefix(ctx, prefix, source) {
 			s.Prefixes = append(s.Prefixes, prefix)
@@ -50,14 +56,16 @@ func (s *Survey) readPrefix(ctx context.Context, prefix string, source block.Has
 	s.foreign(foreign)
 	s.states[prefix] = states
 	otherChain := 0
+	var last head
 	for _, state := range states {
 		switch h, err := s.readHead(ctx, state.name); {
 		case err != nil:
 			s.fault(state.name, err)
-		case h.Source == source:
-			s.heads[prefix] = append(s.heads[prefix], h)
-		default:
+		case h.source != source:
 			otherChain++
+		case h != last:
+			last = h
+			s.heads = append(s.heads, namedHead{h, state.name})
 		}
 	}
 	if otherChain > 0 {
@@ -77,7 +85,9 @@ func (s *Survey) readHead(ctx context.Context, name string) (head, error) {
 }
 
 func (s *Survey) fault(name string, err error) {
-	s.Faults = append(s.Faults, name+": "+errorText(err))
+	if text := name + ": " + errorText(err); !slices.Contains(s.Faults, text) {
+		s.Faults = append(s.Faults, text)
+	}
 }
 
 func (s *Survey) foreign(names []string) {
@@ -100,7 +110,7 @@ func (e *ChoiceError) Error() string { return e.Cause.Error() }
 // Prefix returns the prefix of a name of [Split], and the only prefix of the chain for "". The error may be a
 // [*ChoiceError].
 func (s *Survey) Prefix(name string, key Key) (string, error) {
-	prefix, _, _ := strings.Cut(name, "/")
+	prefix := prefixIn(name)
 	switch {
 	case prefix != "":
 		return prefix, nil
@@ -154,7 +164,7 @@ func (s *Survey) State(name string, key Key) (string, error) {
 
 // Others returns a [*ChoiceError] with the other states of the prefix of a name, or the cause if there are none.
 func (s *Survey) Others(name string, cause error) error {
-	prefix, _, _ := strings.Cut(name, "/")
+	prefix := prefixIn(name)
 	e := &ChoiceError{Cause: cause}
 	for _, state := range s.states[prefix] {
 		if state.name != name {

@@ -135,10 +135,8 @@ func (e *Engine) rehearsalStart(end *chain.State, blocks block.Height) (*chain.S
 		return nil, fmt.Errorf("look for stored states: %w", err)
 	}
 	if last == 0 && end.Height() <= blocks && store.Base() <= 1 {
-		_, st, err := e.cfg.Executor.Genesis(store, merkle.WithCacheBytes(rehearsalCache))
-		if err != nil || !st.Adopted() {
-			return st, err
-		}
+		_, st, err := e.cfg.Executor.ExecuteGenesis(store, merkle.WithCacheBytes(rehearsalCache))
+		return st, err
 	}
 	for _, cp := range all {
 		if cp.Height > last && cp.Height+blocks >= end.Height() && cp.Height+1 >= store.Base() &&
