@@ -37,7 +37,7 @@ type BackupRecord struct {
 	Newest Backup `json:"newest"`
 	// Saved has the ranges of the saved blocks, ascending, with a gap between any two.
 	Saved []HeightRange `json:"saved,omitempty"`
-	// StateCostMs is how long this node has worked for the last state that it has saved.
+	// StateCostMs is for how long the node has sent the last state that it has saved.
 	StateCostMs int64 `json:"state_cost_ms"`
 	// Error is why the last run has failed, "" if it has not.
 	Error string `json:"error"`

@@ -151,9 +151,9 @@ func (b *backupBench) backUp(ctx context.Context, n *launch.Node) (cpu float64, 
 	return cpu + use.PIDs[0]*use.Seconds, result.Bytes, nil
 }
 
-// latencies returns those of payments during a backup, and those of a period of the same length after it.
+// latencies returns those of payments during a backup, and those of the seconds before it.
 func (b *backupBench) latencies(ctx context.Context, leader *launch.Node) (quiet, during []time.Duration, err error) {
-	const connected = time.Second
+	const connected, before = time.Second, 6 * time.Second
 	const users = 16
 	nonces := b.nonces
 	b.nonces = nonces[:users]
@@ -162,20 +162,19 @@ func (b *backupBench) latencies(ctx context.Context, leader *launch.Node) (quiet
 		return nil, nil, err
 	}
 	defer c.close()
-	var began, ended time.Time
+	var began time.Time
 	calls, err := c.run(ctx, b.rate, func() error {
-		wait.Sleep(ctx, connected)
+		wait.Sleep(ctx, connected+before)
 		began = time.Now()
 		_, _, err := b.backUp(ctx, leader)
-		ended = time.Now()
-		wait.Sleep(ctx, ended.Sub(began))
 		return err
 	})
 	for _, call := range calls {
-		if took := call.ended.Sub(call.began); call.began.After(ended) {
-			quiet = append(quiet, took)
-		} else if call.began.After(began) {
+		switch took := call.ended.Sub(call.began); {
+		case call.ended.After(began):
 			during = append(during, took)
+		case began.Sub(call.began) < before:
+			quiet = append(quiet, took)
 		}
 	}
 	return quiet, during, err

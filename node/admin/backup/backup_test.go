@@ -235,7 +235,7 @@ func TestLargeStateIsSavedLessOften(t *testing.T) {
 	clear(place.dirs)
 	place.add(newStateFile(prefix, 9, time.Now().Add(-5*time.Minute), "node1").name)
 	place.add(newStateFile(prefix, 9, time.Now().AddDate(1, 0, 0), "node2").name)
-	for cost, due := range map[time.Duration]bool{2 * time.Second: true, 30 * time.Second: false} {
+	for cost, due := range map[time.Duration]bool{5 * time.Second: true, 2 * time.Minute: false} {
 		n.status.Record.StateCostMs = cost.Milliseconds()
 		if _, err := job.Run(t.Context()); errors.Is(err, errNoState) != due || due != (n.status.Record.Error != "") {
 			t.Errorf("five minutes after a state that has cost %v: %v", cost, err)

@@ -20,12 +20,12 @@ import (
 const (
 	// blocksTime is how long a run saves blocks before it saves the state.
 	blocksTime = 2 * time.Minute
-	// costFactor is how many times its cost a scheduled run waits after a state. The node and the command work at the
-	// same time, so 10 would not keep them below a tenth of a core.
-	costFactor = 15
-	// maxByteCost bounds the cost of a state by its size, because a pause of the machine is measured as work, too. It is
-	// about four times the usual cost.
-	maxByteCost = time.Microsecond
+	// costFactor is how many times its cost a scheduled run waits after a state. The cost is the time for which the node
+	// sends the state. The node works for a third of that time, and the command for less than half as long.
+	costFactor = 5
+	// maxByteCost bounds the cost of a state by its size, because a pause of the machine would count, too. It is about
+	// three times the usual cost.
+	maxByteCost = 2 * time.Microsecond
 	// maxRanges bounds the record. Only foreign names can cause so many gaps.
 	maxRanges = 64
 )

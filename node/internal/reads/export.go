@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -20,7 +22,7 @@ func (r *Reader) Export(ctx context.Context, w io.Writer, from, to block.Height,
 			return err
 		}
 	}
-	return r.export(ctx, w, archive.Range{From: from, To: to, State: state})
+	return r.export(ctx, w, r.cfg.Store, archive.Range{From: from, To: to, State: state})
 }
 
 // ExportState writes an archive with one block and the state after it. That state includes everything that was final on
@@ -38,7 +40,24 @@ func (r *Reader) ExportState(ctx context.Context, w io.Writer) error {
 	if err := r.storeState(ctx, st.Height()); err != nil {
 		return err
 	}
-	return r.export(ctx, w, archive.Range{State: true, Single: true})
+	return r.export(ctx, w, &pacedStore{r.cfg.Store, time.Now()}, archive.Range{State: true, Single: true})
+}
+
+// pacedStore reads the nodes of a state for a third of the time, so that the node's clients do not wait for a CPU.
+type pacedStore struct {
+	*blockstore.Store
+	resumed time.Time
+}
+
+// workSlice is how long a pacedStore works between two pauses.
+const workSlice = 500 * time.Microsecond
+
+func (s *pacedStore) Node(id merkle.NodeID) ([]byte, error) {
+	if time.Since(s.resumed) > workSlice {
+		<-time.After(2 * workSlice)
+		s.resumed = time.Now()
+	}
+	return s.Store.Node(id)
 }
 
 // ExportHistory writes the final blocks of a range with their events, see [archive.ExportHistory].
@@ -65,12 +84,12 @@ func (r *Reader) storeState(ctx context.Context, h block.Height) error {
 	}
 }
 
-func (r *Reader) export(ctx context.Context, w io.Writer, of archive.Range) error {
+func (r *Reader) export(ctx context.Context, w io.Writer, src archive.Source, of archive.Range) error {
 	defer r.cfg.Final.HoldBlocks()()
 	if of.State {
 		defer r.cfg.Final.HoldStates()()
 	}
-	written, err := archive.Export(ctx, w, r.cfg.Store, r.Signers(), of)
+	written, err := archive.Export(ctx, w, src, r.Signers(), of)
 	r.cfg.Repairer.Report(err) // the next export finds the damage repaired
 	switch {
 	case err == nil || written.Bytes > 0:
