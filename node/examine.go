@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -24,6 +25,9 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 	// An empty node has only block 0. The key of that block says nothing about the key that the cluster uses now.
 	if err := n.rotation.Check(); err != nil && f.Cluster.ConfigVersion > 0 {
 		problems = append(problems, health.NewProblem(api.ReasonProcessorKey, "%v", err))
+		if errors.Is(err, keyring.ErrMissing) && n.view.Load().Leading { // even if no client waits
+			problems = append(problems, health.NewProblem(api.ReasonStalled, "it leads, and can sign no block"))
+		}
 	}
 	if err := n.agent.Check(); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonOtherCluster, "%v", err))

@@ -165,7 +165,7 @@ func (c *Config) InspectPeers(ctx context.Context, topic api.Topic) ([]api.Inspe
 	for _, addr := range slices.Compact([]string{cfg.Listen, cfg.Self().Addr}) {
 		if conn, err := reachable.Dial(ctx, new(net.Dialer).DialContext, "tcp", addr, time.Second); err == nil {
 			return nil, errors.Join(fmt.Errorf("a process listens at %s, but %s has no admin socket: %s starts, "+
-				"stands by, or runs with another data directory or on another machine", addr,
+				"or runs with another data directory or on another machine", addr,
 				c.DataDir, cfg.ID), conn.Close())
 		}
 	}

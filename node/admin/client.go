@@ -134,10 +134,6 @@ func (r *Refusal) Error() string {
 // this code.
 const CodeStandby api.Code = "standby"
 
-// Is reports whether target is [ErrNoNode] and the refusal is that of a standby. A command that can work without the
-// node then does so.
-func (r *Refusal) Is(target error) bool { return target == ErrNoNode && r.Code == CodeStandby }
-
 // Rejected reports whether err is the answer to a request that has certainly had no effect.
 func Rejected(err error) bool {
 	refused, ok := errors.AsType[*Refusal](err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 var (
@@ -85,13 +86,15 @@ func (c *Client) Signers(ctx context.Context) (block.Signers, error) {
 
 // askForKeys returns the unverified list of each node that answers, and the errors of the others.
 func (c *Client) askForKeys(ctx context.Context, genesis block.Hash) (lists []block.Signers, err error) {
-	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
-	defer cancel()
 	answers := make([]api.Keys, len(c.urls))
 	errs := make([]error, len(c.urls))
 	var requests sync.WaitGroup
 	for i, url := range c.urls {
-		requests.Go(func() { errs[i] = c.do(ctx, http.MethodGet, url+"/v1/keys", nil, keysBytes, &answers[i]) })
+		requests.Go(func() {
+			ctx, cancel := reachable.WithTimeout(ctx, keysTimeout)
+			defer cancel()
+			errs[i] = c.do(ctx, http.MethodGet, url+"/v1/keys", nil, keysBytes, &answers[i])
+		})
 	}
 	requests.Wait()
 	for i := range answers {

@@ -93,7 +93,13 @@ func troublesOfMembers() []trouble {
 		{
 			api.ReasonProcessorKey, "use the root key",
 			[]extent{allNodes},
-			func(p *payer, on []*machine) { p.loseProcessorKey(on) },
+			func(p *payer, on []*machine) {
+				p.loseProcessorKey(on)
+				p.await("the verdict is critical without a client", func() bool {
+					n := on[0].node()
+					return n != nil && strings.HasPrefix(n.Cluster().Verdict.Text, "STALLED")
+				})
+			},
 			func(p *payer, on []*machine) { p.rotateUntilDone(on[0], true, false) },
 		},
 		{

@@ -23,8 +23,8 @@ func newCheckCmd(p *Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "check --stop ID", Short: "Check whether a node may be stopped now", Args: cobra.NoArgs,
 		Long: "check asks all members, and succeeds if the chain goes on without the node ID: there is a leader,\n" +
-			"and a majority of the voters besides ID answers, has caught up and can store blocks. A problem\n" +
-			"that ID has too, such as a full disk, does not count against the others. check changes\n" +
+			"and a majority of the voters besides ID answers, has caught up and can store blocks. A full disk,\n" +
+			"or missing code, does not count against the others if ID has that problem too. check changes\n" +
 			"nothing, so two operators who check at the same time may both get a yes. Check and stop one\n" +
 			"machine after the other: in Ansible, with serial: 1.",
 		Example: "  baton check --stop node2 --wait 5m",

@@ -60,7 +60,7 @@ func newStatusCmd(p *Program) *cobra.Command {
 			}
 		},
 	}
-	flags.Add(cmd, p, true, 5*time.Second)
+	flags.Add(cmd, p, true, 10*time.Second) // a dead first name server takes 5 s
 	cmd.Flags().Lookup("timeout").Usage = "how long to wait for the answer of each node"
 	flagset.AddJSON(cmd, &asJSON)
 	cmd.Flags().BoolVar(&watch, "watch", false, "print the status every second, until interrupted")

@@ -86,7 +86,7 @@ func (d Dir) Tail(ctx context.Context) (Tail, error) {
 	if errors.Is(err, blockstore.ErrInUse) {
 		s, err := admin.Status(ctx, d.Path)
 		if errors.Is(err, admin.ErrNoNode) {
-			return Tail{}, fmt.Errorf("%s is in use by a node that starts or stands by: stop it first", d.Path)
+			return Tail{}, fmt.Errorf("%s is in use by a node that starts: stop it first", d.Path)
 		}
 		return TailOf(&s), err
 	}

@@ -333,9 +333,13 @@ func BackupText(c *api.Cluster) string {
 // MayStop returns nil if the chain is no worse off while the member id is stopped. The error names the voters that are
 // missing for that. c should be the answer about api.TopicCluster.
 //
-// A problem of another voter does not count if the member has it too. Equal machines fail together, and the remedy
-// often needs a restart of one after the other. A voter that does not answer always counts.
-func MayStop(c *api.Cluster, id string) error { return mayLose(c, id, c.Quorum, Reasons()...) }
+// Some problems of another voter do not count if the member has them too. Equal machines fail together, and the remedy
+// often needs a restart of one after the other. A voter that does not answer always counts. So does a failing disk or
+// network, because one of two such nodes may still acknowledge blocks while the other one does not.
+func MayStop(c *api.Cluster, id string) error {
+	return mayLose(c, id, c.Quorum, api.ReasonDiskFull, api.ReasonCodeMissing, api.ReasonProcessorKey,
+		api.ReasonDamaged, api.ReasonStuck)
+}
 
 // MayLoseData is MayStop for a member that does not return with its data directory. The others must then commit
 // without it before it can vote again, so their problems count. Only damage is excused: if several nodes are damaged,

@@ -193,6 +193,17 @@ func TestMayStopWithASharedProblem(t *testing.T) {
 	}
 }
 
+// A node whose test write fails may be the one that still acknowledges blocks.
+func TestMayNotStopWithFailingDisks(t *testing.T) {
+	c := five()
+	for i := range 3 {
+		ail(c, i, api.ReasonDiskFailing)
+	}
+	if MayStop(c, "n1") == nil {
+		t.Error("n1 may stop")
+	}
+}
+
 // If all nodes are damaged, each may begin again. A healthy node may not stop beside damaged ones.
 func TestMayStopDamaged(t *testing.T) {
 	c := five()
