@@ -17,7 +17,7 @@ import (
 
 // Backup is the backup section, for `baton backup`.
 type Backup struct {
-	// To is an existing directory, or s3://BUCKET/PREFIX, the same for all processors. With it a processor prunes no
+	// To is an existing directory, or s3://BUCKET/PATH, the same for all processors. With it a processor prunes no
 	// block that is not saved there, unless its disk is low, and warns of a backup that has failed or is an hour old.
 	To string `json:"to"`
 	// Recipient is the public key for which backups are encrypted: age1..., as `baton key backup` prints it.

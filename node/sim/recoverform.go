@@ -123,11 +123,9 @@ func (d *disaster) answer(m *machine) {
 // repeats the command then.
 func (d *disaster) startInterrupted(m *machine, members []*machine) (f *recovery.Formation, err error) {
 	var force recovery.Force
+	origin := d.origin
 	run := func() {
-		o := recovery.Options{Lost: d.idsBut(members), Force: force}
-		if d.origin != nil && len(d.attempts) == 1 && m.show().Cluster.IsZero() { // else it is an ordinary recovery
-			o.Origin = d.origin
-		}
+		o := recovery.Options{Lost: d.idsBut(members), Force: force, Origin: origin}
 		for _, owner := range d.machines {
 			if file := d.archives[owner]; file != nil {
 				o.Sources = append(o.Sources, recovery.Source{Name: owner.id, Archive: bytes.NewReader(file.Bytes())})
@@ -139,6 +137,10 @@ func (d *disaster) startInterrupted(m *machine, members []*machine) (f *recovery
 	if err == nil && d.rng.IntN(3) == 0 {
 		d.logf("%s loses its power in recover start", m.id)
 		m.disk = oneOf(d.rng, crashes...)
+		run()
+	}
+	if strings.Contains(fmt.Sprint(err), "of an old cluster") { // a restore has got that far: now it is a recovery
+		origin = nil
 		run()
 	}
 	// A stale copy may be all that is left, and an old backup may lack the key of the last blocks.

@@ -89,7 +89,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "backup", Short: "Save the state and the new blocks, for the loss of all machines", Args: cobra.NoArgs,
 		Long: "backup saves the new blocks and one whole state of a running processor to backup.to, a directory\n" +
-			"or s3://BUCKET/PREFIX. The state comes with the genesis file, the config, the members and the keys\n" +
+			"or s3://BUCKET/PATH. The state comes with the genesis file, the config, the members and the keys\n" +
 			"that processors share, but with no node key and no gossip key. All of that is encrypted for\n" +
 			"backup.recipient. The node must have a leader.\n\n" +
 			"The 12 highest states stay, and one of each of the last 24 hours and backup.keep days. Blocks\n" +

@@ -38,7 +38,7 @@ type placeFlags struct {
 	survey      *backup.Survey
 }
 
-const placeHelp = "--from is the directory or s3://BUCKET/PREFIX of backup.to, one of its prefixes, or one state.\n" +
+const placeHelp = "--from is the directory or s3://BUCKET/PATH of backup.to, one of its prefixes, or one state.\n" +
 	"Where that leaves a doubt, the command lists the choices. PREFIX/states lists all states. The\n" +
 	"standard AWS environment variables configure an object store."
 

@@ -63,7 +63,7 @@ func (d Dir) path(name string) string { return filepath.Join(string(d), filepath
 
 func (d Dir) check() error {
 	if _, err := os.Stat(string(d)); err != nil {
-		return fmt.Errorf("%w: mount the volume, or create the directory", err)
+		return fmt.Errorf("%w: correct the path, or mount the volume", err)
 	}
 	return nil
 }

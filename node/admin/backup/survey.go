@@ -120,10 +120,18 @@ func (s *Survey) Prefix(name string, key Key) (string, error) {
 		return "", errors.New("there is no backup of the chain of this key")
 	}
 	e := &ChoiceError{Cause: errors.New("each recovery, restore or new backup key has begun a prefix")}
+	var last time.Time
+	for _, prefix := range s.Prefixes {
+		if states := s.states[prefix]; len(states) > 0 && states[0].time.After(last) {
+			last = states[0].time
+		}
+	}
 	for _, prefix := range s.Prefixes {
 		text := "it cannot be read"
 		if states := s.states[prefix]; len(states) > 0 {
-			text = "up to " + states[0].String()
+			if text = "up to " + states[0].String(); states[0].time.Equal(last) {
+				text += " (saved last)"
+			}
 		}
 		if !key.opens(prefix) {
 			text += ", for another backup key"

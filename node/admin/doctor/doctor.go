@@ -166,9 +166,7 @@ func (d *Diagnosis) checkBackups(ctx context.Context, n *operator.Node) {
 			d.add(api.LevelWarning, m.ID+" backup", "%s", p.Text)
 		}
 	}
-	if text := health.BackupText(c); text != "" {
-		d.add(api.LevelOK, "backup", "%s", text)
-	}
+	d.add(api.LevelOK, "backup", "%s", cmp.Or(health.BackupText(c), "there is none yet: see BACKUP.md"))
 }
 
 func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }

@@ -74,7 +74,7 @@ func (im *importer) flush(ctx context.Context) error {
 	im.events = nil
 	im.bytes = 0
 	if len(blocks) == 0 {
-		return im.prependEvents(events)
+		return im.prependEvents(ctx, events)
 	}
 	if !im.hasSpace() {
 		return errors.New("the disk is low on space")
@@ -89,12 +89,12 @@ func (im *importer) flush(ctx context.Context) error {
 	}
 	im.result.Blocks += uint64(len(blocks))
 	wait.Sleep(ctx, time.Duration(bytes)*time.Second/backfillRate)
-	return errors.Join(im.prependEvents(events), ctx.Err())
+	return errors.Join(im.prependEvents(ctx, events), ctx.Err())
 }
 
 // prependEvents stores those events whose hashes lead up to the oldest stored ones.
-func (im *importer) prependEvents(candidates []*block.Events) error {
-	below, want, err := im.missingEvents()
+func (im *importer) prependEvents(ctx context.Context, candidates []*block.Events) error {
+	below, want, err := im.missingEvents(ctx)
 	if err != nil || below == 0 {
 		return err
 	}

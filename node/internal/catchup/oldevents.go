@@ -55,7 +55,7 @@ var errNoOlderEvents = errors.New("no other member has the events before the old
 func (o *OldEvents) step(ctx context.Context) (bytes int, err error) {
 	var reached block.Height
 	defer func() { o.reached.Store(uint64(reached)) }()
-	below, want, err := o.missingEvents()
+	below, want, err := o.missingEvents(ctx)
 	if err != nil || below == 0 {
 		return 0, err
 	}
@@ -82,21 +82,29 @@ func (o *OldEvents) step(ctx context.Context) (bytes int, err error) {
 }
 
 // missingEvents returns the height below which events are missing, and the hash of the newest of them. The hash is zero
-// if the chain has no older events. The height is 0 if the store takes no events now.
-func (d *Deps) missingEvents() (below block.Height, want block.Hash, err error) {
-	below, oldest, err := d.Store.MissingEvents()
-	if err != nil || below == 0 {
-		return 0, want, err
+// if the chain has no older events. The height is 0 if none are missing.
+func (d *Deps) missingEvents(ctx context.Context) (below block.Height, want block.Hash, err error) {
+	for {
+		below, oldest, err := d.Store.MissingEvents()
+		if err != nil || below == 0 {
+			return 0, want, err
+		}
+		if oldest != nil {
+			return below, oldest.Previous, nil
+		}
+		newest, want, err := d.Chain.NewestEvents()
+		if err != nil || newest < below {
+			return below, want, err
+		}
+		// The store is about to get newer events, which have the wanted hash.
+		if !wait.Sleep(ctx, storeLag) {
+			return 0, want, ctx.Err()
+		}
 	}
-	if oldest != nil {
-		return below, oldest.Previous, nil
-	}
-	newest, want, err := d.Chain.NewestEvents()
-	if err != nil || newest >= below {
-		return 0, want, err // the store is about to get newer ones
-	}
-	return below, want, nil
 }
+
+// storeLag is about how long it takes until the store has committed a final block.
+const storeLag = 50 * time.Millisecond
 
 // askTimeout is how long a member may take to answer.
 const askTimeout = 5 * time.Second
