@@ -29,7 +29,7 @@ func TestPruningWaitsForBackups(t *testing.T) {
 	if testing.Short() || raceEnabled {
 		t.Skip("too long for -short and -race")
 	}
-	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
+	mustHaveNoProblems(t, func(p *payer, _, _, _ *machine) {
 		d := &drill{disaster: p.newDisaster(&Fault{}), place: p.newStorage()}
 		d.setUp(true)
 		d.mark(50)

@@ -179,7 +179,7 @@ func (d *drill) restore() error {
 		d.rotateUntilDone(first, true, false)
 	}
 	d.beginLoad(d.machines)
-	err = d.importHistory(ctx, survey, saved)
+	err = d.importHistory(survey, saved)
 	d.startReplicas()
 	return err
 }
@@ -222,9 +222,11 @@ func (d *drill) writeFiles(state *backup.State) {
 }
 
 // importHistory feeds the old blocks to one node, and waits until every node has every receipt up to the saved height.
-func (d *drill) importHistory(ctx context.Context, survey *backup.Survey, saved block.Height) error {
+func (d *drill) importHistory(survey *backup.Survey, saved block.Height) error {
+	ctx := context.Background()
 	var history bytes.Buffer
-	if err := survey.WriteHistory(ctx, &history, survey.Prefixes[0], d.place.key); err != nil || len(survey.Faults) > 0 {
+	err := survey.WriteHistory(ctx, &history, survey.Prefixes[0], d.place.key)
+	if err != nil || len(survey.Faults) > 0 {
 		return errors.Join(err, fmt.Errorf("faults of the place: %q", survey.Faults))
 	}
 	d.await("all machines vote after the restore", d.whole)
@@ -243,7 +245,7 @@ func (d *drill) importHistory(ctx context.Context, survey *backup.Survey, saved 
 		for _, want := range d.receipts {
 			got, found, err := m.node().Receipt(ctx, want.Hash)
 			if found != (want.Height <= saved) || err != nil || found && !reflect.DeepEqual(got, want) {
-				return errors.Join(err, fmt.Errorf("after the restore of block %d, %s has %+v for %+v", saved, m.id, got, want))
+				return errors.Join(err, fmt.Errorf("%s has %+v for %+v, with block %d saved", m.id, got, want, saved))
 			}
 		}
 	}

@@ -55,7 +55,7 @@ func (n *Node) Probe(ctx context.Context, id core.NodeID) Probe {
 }
 
 func (g *gossip) probe(ctx context.Context, id core.NodeID, addr, own string) (p Probe) {
-	ap, ok := g.names.resolve(addr) //nolint:contextcheck // the lookup runs in the background, for all callers
+	ap, ok := g.names.resolve(addr)
 	if !ok {
 		return Probe{Err: fmt.Errorf("%q has no IP address", addr)}
 	}

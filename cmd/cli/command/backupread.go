@@ -65,7 +65,7 @@ func (f *placeFlags) read(cmd *cobra.Command, use func() error) error {
 		return err
 	}
 	err = use()
-	f.program.warn(cmd, slices.Concat(f.survey.Ignored, f.survey.Faults))
+	f.program.warn(cmd, slices.Concat(f.survey.Warnings, f.survey.Faults))
 	if doubt, ok := errors.AsType[*backup.ChoiceError](err); ok {
 		for _, c := range doubt.Choices {
 			cmd.PrintErrf("%s  %s\n", f.location(c.Name), c.Text)
@@ -192,8 +192,8 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 					return err
 				}
 				if len(f.survey.Faults) > 0 {
-					return fmt.Errorf("%s can be restored, and has %v; but delete the damaged files above, and run "+
-						"`%s backup --recheck` on a node", v.Location, v.Backup, p.Program)
+					return fmt.Errorf("%s can be restored, and has %v; but delete each damaged file above, and run "+
+						"`%s backup --recheck` on every node", v.Location, v.Backup, p.Program)
 				}
 				return output.Result(cmd, f.asJSON, v, "%s", v)
 			}

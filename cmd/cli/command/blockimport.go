@@ -95,7 +95,8 @@ func importHistory(cmd *cobra.Command, dataDir string, history io.Reader, asJSON
 	case err != nil:
 		return err
 	case res.From == 1:
-		return output.Result(cmd, asJSON, res, "imported %d blocks: this node has all blocks and receipts\n", res.Blocks)
+		return output.Result(cmd, asJSON, res, "imported %d blocks: this node has all blocks and receipts\n",
+			res.Blocks)
 	case res.Blocks == 0:
 		return fmt.Errorf("nothing in the input leads to block %d: another prefix may have the older blocks", res.From)
 	}

@@ -10,8 +10,9 @@
 //
 // Each command has one constructor, in the file with its name: newStatusCmd in status.go. The commands of a group share
 // the group's file, and larger ones have their own: `block export` is in blockexport.go. A few are beside the
-// command whose code they share, such as resume in pause.go and `backup verify` in backupread.go. root.go has the tree of
-// all commands. flags.go and flagsapi.go have the flags that several commands share, and files.go their small files.
+// command whose code they share, such as resume in pause.go and `backup verify` in backupread.go. root.go has the
+// tree of all commands. flags.go and flagsapi.go have the flags that several commands share, and files.go their
+// small files.
 //
 // A command parses its flags, calls a procedure or sends one request, and prints the result. The procedures are in
 // these packages, which never print:

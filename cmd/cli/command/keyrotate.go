@@ -46,7 +46,8 @@ func newKeyRotateCmd(p *Program) *cobra.Command {
 			}
 			now := keys.Keys[len(keys.Keys)-1]
 			return output.Result(cmd, f.admin.asJSON, keys, "%s signs from block %d on, granted by the %s key\n"+
-				"The backups lack this key until the next one: run `%s backup`.\n", now.PublicKey, now.From, now.GrantedBy, p.Name)
+				"The backups lack this key until the next one: run `%s backup`.\n", now.PublicKey, now.From,
+				now.GrantedBy, p.Name)
 		},
 	}
 	f.admin.add(cmd, p)

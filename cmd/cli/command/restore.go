@@ -149,8 +149,8 @@ func (f *restoreFlags) writeNodes(v *verifiedState) (*config.Restored, error) {
 	bundle.Processor = config.EncodeProcessorKey(v.state.Signer, max(v.state.SignerFrom, 1))
 	c.Backup.Recipient = f.key.Identity.Recipient().String()
 	if c.Retention.Blocks > 0 {
-		bundle.Notes = append(bundle.Notes, fmt.Sprintf("retention.blocks was %d, and is 0 now: a node that has pruned "+
-			"takes no old blocks", c.Retention.Blocks))
+		bundle.Notes = append(bundle.Notes, fmt.Sprintf("retention.blocks was %d, and is 0 now: a node that has "+
+			"pruned takes no old blocks", c.Retention.Blocks))
 		c.Retention.Blocks = 0
 	}
 	if c.Sync.Mode != settings.ModeState {

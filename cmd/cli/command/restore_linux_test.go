@@ -237,7 +237,9 @@ func TestRestoreRunsNoCodeOfTheApplication(t *testing.T) {
 	next.wantPaid(2)
 	clitest.MustHave(t, next.importBlocks(saved.Prefix), "imported 40 blocks", "all blocks and receipts")
 	for _, host := range next.hosts {
-		eventually(t, "each node has the old blocks", func() bool { return metric(t, at(host), "baton_base_height") == "1" })
+		eventually(t, "each node has the old blocks", func() bool {
+			return metric(t, at(host), "baton_base_height") == "1"
+		})
 		reader, err := client.New([]string{at(host)}, client.Options{})
 		next.must(err)
 		t.Cleanup(reader.Close)
@@ -300,7 +302,7 @@ func TestRestoreRefusesAForgedState(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	for name, byRoot := range map[string]bool{"after a rotation": false, "after a new backup key and the root key": true} {
+	for name, byRoot := range map[string]bool{"after a rotation": false, "after the steps for a leak": true} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t, 1)
 			s.start()

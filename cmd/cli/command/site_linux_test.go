@@ -48,7 +48,8 @@ func newSiteOf(t *testing.T, p *Program, nodes int) *site {
 		s.store = bucket + s.store
 	}
 	payer := strings.TrimSpace(s.good("key", "new", "--out", s.payer))
-	s.good("init", "--out", s.dir, "--hosts", strings.Join(s.hosts, ","), "--chain-id", "mine", "--fund", payer+"=100000")
+	s.good("init", "--out", s.dir, "--hosts", strings.Join(s.hosts, ","), "--chain-id", "mine",
+		"--fund", payer+"=100000")
 	s.newBackupKey()
 	return s
 }
@@ -107,9 +108,9 @@ func (s *site) stop() {
 	s.nodes = nil
 }
 
-func (s *site) status(what string, ok func(api.Status) bool) api.Status {
+func (s *site) status(what string, ok func(api.Status) bool) {
 	s.t.Helper()
-	return awaitStatus(s.t, at(s.hosts[0]), what, ok)
+	awaitStatus(s.t, at(s.hosts[0]), what, ok)
 }
 
 func (s *site) pay() {

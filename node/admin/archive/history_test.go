@@ -43,7 +43,8 @@ func someHistory(tb testing.TB) ([]OldBlock, []byte) {
 func TestHistory(t *testing.T) {
 	want, history := someHistory(t)
 	got, err := readAll(history)
-	if err != nil || len(got) != len(want) || !reflect.DeepEqual(got[0].Events, want[0].Events) || got[0].Height() != 9 {
+	if err != nil || len(got) != len(want) || !reflect.DeepEqual(got[0].Events, want[0].Events) ||
+		got[0].Height() != 9 {
 		t.Fatal(got, err)
 	}
 	for i := 1; i < len(got); i++ {

@@ -49,6 +49,9 @@ func TestRanges(t *testing.T) {
 				has[h] = true
 			}
 		}
+		cut := draw()
+		set = set.without(cut)
+		clear(has[cut.From : cut.To+1])
 		in := draw()
 		want := api.HeightRange{To: in.To}
 		for want.To >= in.From && has[want.To] {
@@ -122,7 +125,8 @@ func (p *namesOnly) Delete(_ context.Context, name string) error {
 	if p.readOnly {
 		return errors.New("access denied")
 	}
-	p.dirs[path.Dir(name)] = slices.DeleteFunc(p.dirs[path.Dir(name)], func(n string) bool { return n == path.Base(name) })
+	dir := path.Dir(name)
+	p.dirs[dir] = slices.DeleteFunc(p.dirs[dir], func(n string) bool { return n == path.Base(name) })
 	return nil
 }
 
@@ -217,6 +221,17 @@ func TestFollowerSavesOnlyWhatTheLeaderLacks(t *testing.T) {
 	}
 }
 
+func TestLostSegmentOfTheNewestGroupIsSavedAgain(t *testing.T) {
+	place := newNamesOnly()
+	job, n, prefix := scheduled(t, place, api.HeightRange{From: 1, To: 10_005})
+	mustRun(t, job)
+	delete(place.dirs, groupDir(prefix, 10_005))
+	n.status.Blocks.To++
+	if res := mustRun(t, job); res.Blocks != 7 {
+		t.Errorf("%+v", res)
+	}
+}
+
 // A node that has pruned still finds the older blocks in the place.
 func TestRecordReachesBelowTheNode(t *testing.T) {
 	place := newNamesOnly()
@@ -269,7 +284,8 @@ func TestThinning(t *testing.T) {
 	for _, s := range states {
 		days[s.time.Format(time.DateOnly)] = true
 	}
-	if len(days) < 30 || len(states) > keepHighest+keepHours+30+1 || states[keepHighest-1].height+12 != states[0].height+1 {
+	if len(days) < 30 || len(states) > keepHighest+keepHours+30+1 ||
+		states[keepHighest-1].height+12 != states[0].height+1 {
 		t.Errorf("%d states of %d days stay: %v", len(states), len(days), states)
 	}
 	place.readOnly = true

@@ -27,6 +27,7 @@
 //
 // # Limits
 //
-// Whoever may write to the place may also delete there. Only versions or snapshots of the storage protect against that.
+// Whoever may write to the place can delete there, or add names of blocks that the nodes then do not save. Only
+// versions or snapshots of the storage protect against the first, and only `backup verify` shows the second.
 // The history has one copy: a lost segment hides all older blocks, until a node that still has it saves it again.
 package backup

@@ -21,7 +21,8 @@ func (s *Survey) WriteHistory(ctx context.Context, w io.Writer, prefix string, k
 	if err != nil {
 		return err
 	}
-	if err := s.readSegments(ctx, prefix, key, func(_ string, b archive.OldBlock) error { return out.Write(b) }); err != nil {
+	write := func(_ string, b archive.OldBlock) error { return out.Write(b) }
+	if err := s.readSegments(ctx, prefix, key, write); err != nil {
 		return err
 	}
 	return out.Close()
@@ -101,8 +102,8 @@ func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.Stat
 		return 0, err
 	}
 	prefix := prefixIn(state.Name)
-	unfit := map[string]block.Height{}    // segments with a block that is not the parent of lowest
-	seen := cmp.Or(state.BlocksFrom, top) // the lowest block that a segment has, or had when the state was saved
+	unfit := map[string]block.Height{} // segments with a block that is not the parent of lowest
+	seen := top                        // the lowest block of any segment
 	err = s.readSegments(ctx, prefix, key, func(segment string, b archive.OldBlock) error {
 		switch h := b.Height(); {
 		case b.Precedes(lowest, state.signers):
@@ -120,8 +121,12 @@ func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.Stat
 		s.fault(segment, fmt.Errorf("its block %d is not of this history", h))
 	}
 	from := lowest.Header.Height
-	if seen < from {
-		s.fault(groupDir(prefix, from-1), fmt.Errorf("block %d is missing, and that hides all older ones", from-1))
+	missing := fmt.Errorf("block %d is missing, and that hides all older ones", from-1)
+	switch {
+	case from > state.BlocksFrom && (state.BlocksFrom > 0 || seen < from):
+		s.fault(prefix, missing)
+	case seen < from: // the run that saved the state has found this gap too, so no node may be able to fill it
+		s.Warnings = append(s.Warnings, prefix+": "+missing.Error())
 	}
 	if from == 1 && !events.IsZero() {
 		s.fault(prefix, errors.New("events of its blocks are missing"))

@@ -158,6 +158,19 @@ func (set ranges) with(more ...api.HeightRange) (merged ranges) {
 	return merged
 }
 
+// without returns the set without the heights of a range.
+func (set ranges) without(cut api.HeightRange) (rest ranges) {
+	for _, r := range set {
+		if r.From < cut.From {
+			rest = append(rest, api.HeightRange{From: r.From, To: min(r.To, cut.From-1)})
+		}
+		if r.To > cut.To {
+			rest = append(rest, api.HeightRange{From: max(r.From, cut.To+1), To: r.To})
+		}
+	}
+	return rest
+}
+
 // highestGap returns the highest part of a range that the set lacks, and false if it lacks none.
 func (set ranges) highestGap(in api.HeightRange) (api.HeightRange, bool) {
 	for _, r := range slices.Backward(set) {

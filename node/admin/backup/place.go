@@ -20,8 +20,8 @@ type Place interface {
 	// List returns the names of the files and directories in a directory, without its own name, in any order. The top
 	// one is "". Another directory that does not exist is empty.
 	List(ctx context.Context, dir string) ([]string, error)
-	// Put stores the data of r up to io.EOF. After an error of the place or of r there is no file, or a whole one if only
-	// the last answer of the place was lost.
+	// Put stores the data of r up to io.EOF. After an error of the place or of r there is no file, or a whole one if
+	// only the last answer of the place was lost.
 	Put(ctx context.Context, name string, r io.Reader) error
 	// Open returns a reader of a file, which the caller must close.
 	Open(ctx context.Context, name string) (io.ReadCloser, error)

@@ -20,8 +20,8 @@ import (
 const (
 	// blocksTime is how long a run saves blocks before it saves the state.
 	blocksTime = 2 * time.Minute
-	// costFactor is how many times its cost a scheduled run waits after a state. The cost is the time for which the node
-	// sends the state. The node works for a third of that time, and the command for less than half as long.
+	// costFactor is how many times its cost a scheduled run waits after a state. The cost is the time for which the
+	// node sends the state. The node works for a third of that time, and the command for less than half as long.
 	costFactor = 5
 	// maxByteCost bounds the cost of a state by its size, because a pause of the machine would count, too. It is about
 	// three times the usual cost.
@@ -202,18 +202,21 @@ func (r *run) saveBlocks(ctx context.Context, top, own block.Height, limit time.
 	return nil
 }
 
-// readGroup adds the blocks that other runs have saved in a group. It ignores a name with a block that this node has
-// not seen yet: if that name is wrong, the block would never be saved.
+// readGroup replaces what the record has of a group by the names in the place. It ignores a name with a block that this
+// node has not seen yet: if that name is wrong, the block would never be saved.
 func (r *run) readGroup(ctx context.Context, group, top block.Height) error {
 	segments, _, err := listSegments(ctx, r.Place, r.result.Prefix, group)
+	if err != nil {
+		return err
+	}
 	var found []api.HeightRange
 	for _, s := range segments {
 		if s.To <= max(top, r.status.Blocks.To) {
 			found = append(found, s.HeightRange)
 		}
 	}
-	r.saved = r.saved.with(found...)
-	return err
+	r.saved = r.saved.without(api.HeightRange{From: group, To: group + groupSize - 1}).with(found...)
+	return nil
 }
 
 // saveSegment saves the newest blocks of a range, as many as the node puts into one history.

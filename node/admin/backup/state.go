@@ -115,7 +115,8 @@ func (s *State) read(file io.Reader, t Trust) error {
 		return damaged(cmp.Or(err, errors.New("its head has another block 0")))
 	}
 	// The state was chosen by its name. An old one must not pass for the newest.
-	if named, _ := parseState(s.Name); named.height != s.Block.Header.Height || named.time.UnixMilli() != s.Time.UnixMilli() {
+	named, _ := parseState(s.Name)
+	if named.height != s.Block.Header.Height || named.time.UnixMilli() != s.Time.UnixMilli() {
 		return fmt.Errorf("forged or renamed: it has %v", stateFile{height: s.Block.Header.Height, time: s.Time})
 	}
 	// Everybody can encrypt for the recipient, and the blocks are public. Only a processor has the private key.
@@ -173,7 +174,7 @@ func (s *Survey) checkSigner(state *State, known []block.Rotation) error {
 		return err
 	}
 	for _, h := range s.heads {
-		// The head's own hash of block 0 counts here: with another block 0 a thief could make all rotations look invalid.
+		// The head's own hash of block 0 counts: with another block 0 a thief could make all rotations look invalid.
 		if others, err := h.signers(state.signers); err != nil {
 			s.fault(h.state, damaged(err))
 		} else if err := state.checkRotations(others, prefixIn(h.state) == prefixIn(state.Name)); err != nil {

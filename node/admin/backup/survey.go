@@ -15,9 +15,9 @@ import (
 type Survey struct {
 	// Prefixes are those that have a state, without those of other chains.
 	Prefixes []string
-	// Faults name the files that are damaged or missing, or cannot be read. Ignored name those that do not belong to
-	// the chain's backups. Reading from the place adds to both.
-	Faults, Ignored []string
+	// Faults name the files that are damaged or missing, or cannot be read. Warnings name those that do not belong to
+	// the chain's backups, and gaps that the nodes know of. Reading from the place adds to both.
+	Faults, Warnings []string
 
 	place  Place
 	states map[string][]stateFile // by prefix, the highest one first
@@ -69,7 +69,7 @@ func (s *Survey) readPrefix(ctx context.Context, prefix string, source block.Has
 		}
 	}
 	if otherChain > 0 {
-		s.Ignored = append(s.Ignored,
+		s.Warnings = append(s.Warnings,
 			fmt.Sprintf("%s: %d of its %d states have another genesis file", prefix, otherChain, len(states)))
 	}
 	return otherChain < len(states)
@@ -92,7 +92,7 @@ func (s *Survey) fault(name string, err error) {
 
 func (s *Survey) foreign(names []string) {
 	for _, name := range names {
-		s.Ignored = append(s.Ignored, name+": no file of `backup` has such a name")
+		s.Warnings = append(s.Warnings, name+": no file of `backup` has such a name")
 	}
 }
 

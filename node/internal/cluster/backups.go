@@ -19,7 +19,7 @@ const backupOld = time.Hour
 
 // BackupsConfig has the settings and dependencies of [Backups].
 type BackupsConfig struct {
-	// The record is a file in the directory StateDir of Disk, named after the node ID. Without StateDir it is not stored.
+	// The record is a file in StateDir on Disk, named after the node ID. Without StateDir it is not stored.
 	ID, StateDir string
 	Disk         blockstore.FS
 	Store        *blockstore.Store

@@ -135,8 +135,10 @@ func (e *Engine) rehearsalStart(end *chain.State, blocks block.Height) (*chain.S
 		return nil, fmt.Errorf("look for stored states: %w", err)
 	}
 	if last == 0 && end.Height() <= blocks && store.Base() <= 1 {
-		_, st, err := e.cfg.Executor.ExecuteGenesis(store, merkle.WithCacheBytes(rehearsalCache))
-		return st, err
+		// The application's Genesis may have changed since a restore. Then a stored state is left.
+		if _, st, err := e.cfg.Executor.ExecuteGenesis(store, merkle.WithCacheBytes(rehearsalCache)); err == nil {
+			return st, nil
+		}
 	}
 	for _, cp := range all {
 		if cp.Height > last && cp.Height+blocks >= end.Height() && cp.Height+1 >= store.Base() &&

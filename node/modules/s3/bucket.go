@@ -63,7 +63,7 @@ func (b *Bucket) List(ctx context.Context, dir string) (names []string, err erro
 	if dir != "" {
 		prefix += dir + "/"
 	}
-	for o := range b.api.Client.ListObjectsIter(ctx, b.bucket, minio.ListObjectsOptions{Prefix: prefix}) {
+	for o := range b.api.ListObjectsIter(ctx, b.bucket, minio.ListObjectsOptions{Prefix: prefix}) {
 		if o.Err != nil {
 			return nil, fmt.Errorf("list s3://%s/%s: %w", b.bucket, prefix, o.Err)
 		}
