@@ -37,8 +37,8 @@ func runBackup(ctx context.Context, bed *testbed, args []string) error {
 	fs.StringVar(&bed.baton, "baton", "bin/baton", "baton binary to measure")
 	accounts := fs.Int("accounts", 100_000, "number of accounts in the state")
 	lengths := fs.String("blocks", "2000,30000", "lengths of the chain, separated by commas")
-	rounds := fs.Int("rounds", 3, "number of rounds at each length; the report has their medians")
-	rate := fs.Float64("rate", 300, "payments a second while the latency is measured")
+	rounds := fs.Int("rounds", 5, "number of rounds at each length; the report has their medians")
+	rate := fs.Float64("rate", 200, "payments a second while the latency is measured")
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
@@ -97,8 +97,7 @@ func (b *backupBench) measure(ctx context.Context, length uint64, rounds int) er
 	if err := b.grow(ctx, st.leader, int(max(length, st.height)-st.height)); err != nil {
 		return err
 	}
-	var cpu, sizes, restores []float64
-	var without, with []time.Duration
+	var cpu, sizes, restores, without, with []float64
 	for range rounds {
 		_, _, errOld := b.backUp(ctx, st.leader)
 		errGrow := b.grow(ctx, st.leader, newBlocks)
@@ -112,12 +111,10 @@ func (b *backupBench) measure(ctx context.Context, length uint64, rounds int) er
 		cpu = append(cpu, took)
 		sizes = append(sizes, float64(size)/1e6)
 		restores = append(restores, restore)
-		without = append(without, quiet...)
-		with = append(with, during...)
+		without = append(without, percentile(slices.Sorted(slices.Values(quiet)), 99))
+		with = append(with, percentile(slices.Sorted(slices.Values(during)), 99))
 	}
-	slices.Sort(without)
-	slices.Sort(with)
-	before, after := percentile(without, 99), percentile(with, 99)
+	before, after := median(without), median(with)
 	fmt.Printf("  %6d   %10.2f s   %.1f MB   %12.2f s   %8.1f ms   %.1f ms, x%.2f\n", length, median(cpu), median(sizes),
 		median(restores), before, after, after/before)
 	return nil

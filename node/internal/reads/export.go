@@ -50,7 +50,7 @@ type pacedStore struct {
 }
 
 // workSlice is how long a pacedStore works between two pauses.
-const workSlice = 500 * time.Microsecond
+const workSlice = 2 * time.Millisecond
 
 func (s *pacedStore) Node(id merkle.NodeID) ([]byte, error) {
 	if time.Since(s.resumed) > workSlice {
