@@ -49,6 +49,7 @@ func restoreOne(t *testing.T, like, host string) (string, []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	bundle.Processor = EncodeProcessorKey(NewKey(), 1)
 	template, err := baton.Template(&bundle)
 	if err != nil {
 		t.Fatal(err)

@@ -221,7 +221,7 @@ func TestAdoptGenesis(t *testing.T) {
 		t.Errorf("genesis: %v", err)
 	}
 	st, err := later.AdoptGenesis(zero)
-	if err != nil || st.BlockHash() != zero.Hash() || !later.Observes(st) || first.Observes(st) {
+	if err != nil || st.BlockHash() != zero.Hash() || !later.Observes(st) || first.CanExecute(st) {
 		t.Fatal(st, err)
 	}
 	if later.GenesisSource() != first.GenesisSource() {

@@ -209,9 +209,10 @@ func newBackupBlocksCmd(p *Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "blocks --from PREFIX --key FILE", Short: "Write the old blocks of a backup to stdout", Args: cobra.NoArgs,
 		Long: "blocks decrypts the blocks and events of one prefix, for `baton block import` on a node of a\n" +
-			"restored cluster. So the backup key stays off the nodes. It names damaged files, and goes on.\n\n" +
+			"restored cluster. Pipe them into `ssh root@NODE baton block import --in -`, so the backup key stays\n" +
+			"off the nodes. It names damaged files, and goes on.\n\n" +
 			placeHelp,
-		Example: "  baton backup blocks --from PREFIX --key backup.key | ssh root@node1 baton block import --in -",
+		Example: "  baton backup blocks --from PREFIX --key backup.key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return f.read(cmd, func() error {
 				prefix, err := f.survey.Prefix(f.name, f.key)

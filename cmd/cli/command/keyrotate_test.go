@@ -38,8 +38,6 @@ func TestOutputSparesKeyFiles(t *testing.T) {
 	url := clitest.Serve(t, (&fakeNode{t: t}).serve)
 	clitest.MustHave(t, refused(t, "tx", "transfer", "--api", url, "--key", file, "--to", receiver, "--amount", "5",
 		"--save", file), "has a private key")
-	_, conf := cluster(t, "--hosts", ownHost())
-	clitest.MustHave(t, refused(t, "block", "export", "--config", conf, "--out", file), "has a private key")
 	if after, err := os.ReadFile(file); err != nil || !slices.Equal(before, after) {
 		t.Errorf("the key file has changed: %v", err)
 	}

@@ -132,7 +132,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 	later := New("baton", allModules, shop{version: "later"})
 	fill := []string{"import", "--in", still, "--data-dir", filepath.Join(t.TempDir(), "data")}
 	for want, args := range map[string][]string{
-		"blocks 1 to 1":             {"export", "--out", still},
+		"blocks 1 to 1":             {"export", "--out", still + "2"},
 		"1 signed":                  {"verify"},
 		"no code":                   {"verify", "--execute"},
 		"use --genesis-hash with":   fill,
@@ -146,11 +146,12 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 		strings.Repeat("1", 64))...), "--genesis-hash is 1111")
 
 	foreign, _ := cluster(t)
-	clitest.MustHave(t, refused(t, "block", "export", "--out", live, "--data-dir", filepath.Join(dir, "node1/data"),
-		"--genesis", filepath.Join(foreign, "genesis.json")), "another chain")
+	clitest.MustHave(t, refused(t, "block", "export", "--out", live+"2", "--data-dir",
+		filepath.Join(dir, "node1/data"), "--genesis", filepath.Join(foreign, "genesis.json")), "another chain")
 	clitest.MustHave(t, refused(t, "block", "import", "--in", live, "--data-dir", filepath.Join(t.TempDir(), "data"),
 		"--genesis", filepath.Join(foreign, "genesis.json")), "refused", "genesis")
-	clitest.MustHave(t, refused(t, "block", "export", "--state", "--out", live, "--config", conf), "no state is stored")
+	clitest.MustHave(t, refused(t, "block", "export", "--state", "--out", live+"2", "--config", conf),
+		"no state is stored")
 
 	// The node continues with the old balance: 70 are left.
 	node = start(t, conf)
