@@ -79,6 +79,7 @@ var drillEvents = []func(c *cluster, f *Fault, m, other *machine){
 	func(c *cluster, _ *Fault, m, _ *machine) { // a new leader that may still lack old blocks and events
 		c.halt(m)
 		m.empty()
+		<-time.After(time.Second) // the checker counts an acknowledgement on its way only until the next start
 		m.start()
 		c.await(m.id+" leads", func() bool {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -235,12 +236,16 @@ func (d *drill) importHistory(survey *backup.Survey, saved block.Height) error {
 	if imported, err := n.ImportHistory(ctx, &history); err != nil || imported.From != 1 {
 		return errors.Join(err, fmt.Errorf("the import ends with %+v", imported))
 	}
-	d.await("all nodes have the old blocks and events", func() bool {
+	// The other nodes need a round trip for the events of each block.
+	complete := d.until(recoveryLimit+time.Duration(saved)*4*d.plan.Distance, func() bool {
 		return !slices.ContainsFunc(d.machines, func(m *machine) bool {
 			status, err := m.node().BackupStatus(ctx)
 			return err != nil || status.Blocks.From > 1
 		})
 	})
+	if !complete {
+		return errors.New("a node lacks old blocks or events")
+	}
 	for _, m := range d.machines {
 		for _, want := range d.receipts {
 			got, found, err := m.node().Receipt(ctx, want.Hash)
