@@ -163,6 +163,10 @@ func (r *run) payAndKill(ctx context.Context) (err error) {
 				group(r.report.Transactions.Acknowledged))
 		}
 	}()
+	// On a busy machine the first leader may have signed nothing yet when the time of its kill has come.
+	if _, err := r.awaitAck(ctx, begin); err != nil {
+		return err
+	}
 	for k := range r.opts.Kills {
 		if err := until(ctx, begin.Add(r.opts.Duration*time.Duration(k+1)/time.Duration(r.opts.Kills+1))); err != nil {
 			return err
