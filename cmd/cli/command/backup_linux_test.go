@@ -11,6 +11,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/iotest"
 	"time"
@@ -141,6 +142,29 @@ func TestBackupIsKilledAtEachFile(t *testing.T) {
 		}
 		clitest.MustHave(t, s.good(s.verify()...), "the state of "+want, "the blocks from 1 on")
 	}
+
+	// A run whose blocks fail still saves the state. The check fails until the next run has filled the gap.
+	s.pay()
+	s.pay()
+	var job backup.Job
+	s.must(node.prepare(&job))
+	job.Place = failingSegments{job.Place}
+	if res, err := job.Run(t.Context()); err == nil || res.Newest.Height != 6 {
+		t.Errorf("%+v: %v", res, err)
+	}
+	clitest.MustHave(t, s.fails(s.verify()...), "block 5 is missing", "can be restored")
+	s.backUp(0)
+	clitest.MustHave(t, s.good(s.verify()...), "the state of block 6, and the blocks from 1 on")
+}
+
+// failingSegments is a place that takes only states.
+type failingSegments struct{ backup.Place }
+
+func (f failingSegments) Put(ctx context.Context, name string, r io.Reader) error {
+	if strings.Contains(name, "/blocks/") {
+		return errors.New("no space")
+	}
+	return f.Place.Put(ctx, name, r)
 }
 
 func TestBackupWithBadFiles(t *testing.T) {

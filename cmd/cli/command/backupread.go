@@ -192,8 +192,8 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 					return err
 				}
 				if len(f.survey.Faults) > 0 {
-					return fmt.Errorf("%s can be restored, and has %v; but delete each damaged file above, and run "+
-						"`%s backup --recheck` on every node", v.Location, v.Backup, p.Program)
+					return fmt.Errorf("%s can be restored, and has %v; but see above: delete each file that is "+
+						"damaged, and run `%s backup --recheck` on every node", v.Location, v.Backup, p.Program)
 				}
 				return output.Result(cmd, f.asJSON, v, "%s", v)
 			}

@@ -55,7 +55,9 @@ type Manifest struct {
 	Time time.Time `json:"time"`
 	Node string    `json:"node"`
 	// BlocksFrom is the lowest height from which on the prefix had all blocks up to the state, 0 for none.
+	// NodeBase is the lowest block that the node could have saved.
 	BlocksFrom block.Height    `json:"blocks_from"`
+	NodeBase   block.Height    `json:"node_base"`
 	Origin     recovery.Origin `json:"origin"`
 	// Genesis is the genesis file, and Files a config.Bundle with the other files of the node.
 	Genesis []byte          `json:"genesis"`

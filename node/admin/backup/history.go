@@ -121,11 +121,11 @@ func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.Stat
 		s.fault(segment, fmt.Errorf("its block %d is not of this history", h))
 	}
 	from := lowest.Header.Height
-	missing := fmt.Errorf("block %d is missing, and that hides all older ones", from-1)
+	missing := fmt.Errorf("block %d is missing, and that hides all older ones (delete nothing for this)", from-1)
 	switch {
-	case from > state.BlocksFrom && (state.BlocksFrom > 0 || seen < from):
+	case 0 < state.BlocksFrom && state.BlocksFrom < from, seen < from && state.NodeBase < from:
 		s.fault(prefix, missing)
-	case seen < from: // the run that saved the state has found this gap too, so no node may be able to fill it
+	case seen < from: // the node that saved the state has lacked that block too, so nothing may fill the gap
 		s.Warnings = append(s.Warnings, prefix+": "+missing.Error())
 	}
 	if from == 1 && !events.IsZero() {

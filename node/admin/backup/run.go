@@ -310,6 +310,7 @@ func (r *run) saveState(ctx context.Context, export *stateExport) error {
 	m.Time = r.start
 	m.Node = status.ID
 	m.BlocksFrom = r.saved.downFrom(h)
+	m.NodeBase = status.Blocks.From
 	first, err := export.Next()
 	if err != nil {
 		return err
