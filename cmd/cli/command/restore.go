@@ -153,6 +153,11 @@ func (f *restoreFlags) writeNodes(v *verifiedState) (*config.Restored, error) {
 			"pruned takes no old blocks", c.Retention.Blocks))
 		c.Retention.Blocks = 0
 	}
+	if c.Retention.Receipts != 0 {
+		bundle.Notes = append(bundle.Notes, fmt.Sprintf("retention.receipts was %s, and is off now: it needs "+
+			"retention.blocks", c.Retention.Receipts.Std()))
+		c.Retention.Receipts = 0
+	}
 	if c.Sync.Mode != settings.ModeState {
 		bundle.Notes = append(bundle.Notes, fmt.Sprintf("sync.mode was %s, and is state now", c.Sync.Mode))
 		c.Sync.Mode = settings.ModeState

@@ -212,6 +212,7 @@ func TestRestoreRunsNoCodeOfTheApplication(t *testing.T) {
 	}
 	old := newSiteOf(t, newLogbook(false), 1)
 	old.set(0, "retention.blocks", "1000")
+	old.set(0, "retention.receipts", "24h")
 	old.start("--no-supervise") // a worker would be this test's baton
 	old.pay()
 	var receipts []api.Receipt
