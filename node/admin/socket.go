@@ -23,7 +23,7 @@ const (
 
 var (
 	// ErrNoNode is returned when no process serves the admin socket of a data directory: the node does not run, or has
-	// another data directory. The [Refusal] of a node in standby matches it, too.
+	// another data directory.
 	ErrNoNode = errors.New("no node serves the admin socket")
 	// ErrInUse is returned when another process serves the admin socket of a data directory.
 	ErrInUse = errors.New("another process serves the admin socket")

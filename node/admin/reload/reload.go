@@ -54,7 +54,7 @@ func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
 	if err != nil {
 		return none, err
 	}
-	// A certificate that has expired while in use must not keep the operator from other changes, as of the tokens.
+	// A certificate that has expired while in use must not keep the operator from other changes, such as tokens.
 	newCertificate := next.TLS != nil &&
 		(r.files.TLS == nil || !reflect.DeepEqual(next.TLS.Certificate, r.files.TLS.Certificate))
 	if newCertificate {
