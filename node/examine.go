@@ -62,6 +62,7 @@ func (n *Node) facts() *health.Facts {
 		NoBootstrap: n.noBootstrap, NoCode: n.base.MissingCode() != nil, Links: map[string]health.Link{},
 	}
 	f.Backlog, _ = n.finals.State().Backlog() // damage is left to those who need the data
+	f.Postponed, _ = n.finals.State().Postponed()
 	election := n.raft.Status()
 	own, isMember := election.Cfg.Member(core.NodeID(n.cfg.ID))
 	f.Replaced = isMember && own.Inc != election.Inc

@@ -40,6 +40,8 @@ const (
 	ReasonNondeterminism Reason = "nondeterminism"
 	ReasonOtherProgram   Reason = "other_program"
 	ReasonHandler        Reason = "handler"
+	ReasonCrashed        Reason = "crashed"
+	ReasonKilled         Reason = "killed"
 	ReasonQuery          Reason = "query"
 	ReasonScheduled      Reason = "scheduled"
 	ReasonReplica        Reason = "replica"
@@ -115,7 +117,8 @@ type Inspection struct {
 type HistoryEntry struct {
 	// Time is in Unix milliseconds, by the clock of the node that recorded the event.
 	Time int64 `json:"time"`
-	// Kind is leader, transfer, step_down, member, silent, returned, start, stop, version, key, pause or recovery.
+	// Kind is leader, transfer, step_down, member, silent, returned, start, stop, death, version, key, pause or
+	// recovery.
 	Kind string `json:"kind"`
 	// Member is the node that the event is about, if any.
 	Member string `json:"member,omitempty"`

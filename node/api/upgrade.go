@@ -122,9 +122,6 @@ type Rehearsal struct {
 	SwitchMicros int64 `json:"switch_us"`
 	// Migration is absent unless the version changes the state over many blocks.
 	Migration *MigrationEstimate `json:"migration,omitempty"`
-	// Stranded is the number of scheduled messages that the version cannot decode. FirstStranded describes one.
-	Stranded      int    `json:"stranded"`
-	FirstStranded string `json:"first_stranded,omitempty"`
 }
 
 // MigrationEstimate is the work of a version's migrations on the newest state.

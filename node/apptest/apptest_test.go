@@ -175,9 +175,14 @@ func TestChain(t *testing.T) {
 // failing records the failure of a test instead of failing this one.
 type failing struct {
 	*testing.T
-	text string
+	text     string
+	log      string
+	cleanups []func()
 }
 
+func (f *failing) Failed() bool                      { return f.text != "" }
+func (f *failing) Cleanup(fn func())                 { f.cleanups = append(f.cleanups, fn) }
+func (f *failing) Logf(format string, args ...any)   { f.log += fmt.Sprintf(format+"\n", args...) }
 func (f *failing) Fatal(args ...any)                 { f.fail(fmt.Sprint(args...)) }
 func (f *failing) Fatalf(format string, args ...any) { f.fail(fmt.Sprintf(format, args...)) }
 func (f *failing) fail(text string)                  { f.text = text; panic(f) }

@@ -1,6 +1,7 @@
 package apptest
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -31,9 +32,12 @@ type Chain struct {
 	genesis  *chain.Genesis
 	versions []chain.App // the newest first
 	indexer  indexer
+	blocks   []*block.Block // that lead to state
+	warnings limitWarnings
 }
 
-// New returns a chain after its genesis block.
+// New returns a chain after its genesis block. At the end of the test it executes the whole chain again, and checks
+// every entry of the maps.
 func New(tb testing.TB, app chain.App, o Options) *Chain {
 	tb.Helper()
 	g := o.genesis(tb, app)
@@ -59,6 +63,7 @@ func New(tb testing.TB, app chain.App, o Options) *Chain {
 	c.state, c.nowMs = state, state.TimeMs()
 	c.indexer = indexer{dir: tb.TempDir(), genesis: first, first: state}
 	tb.Cleanup(c.indexer.close)
+	tb.Cleanup(c.checkAtEnd)
 	c.again(func() error {
 		if b, _, err := ex.Genesis(nil); err != nil || b.Hash() != first.Hash() {
 			return fmt.Errorf(
@@ -67,6 +72,21 @@ func New(tb testing.TB, app chain.App, o Options) *Chain {
 		return nil
 	})
 	return c
+}
+
+// checkAtEnd has the checks that need the whole chain.
+func (c *Chain) checkAtEnd() {
+	c.t.Helper()
+	c.warnings.log(c.t)
+	if c.t.Failed() { // they would only repeat the failure
+		return
+	}
+	if err := executeAgain(c.ex, c.indexer.first, c.blocks); err != nil {
+		c.t.Fatalf("%s: %v", notDeterministic, err)
+	}
+	if err := checkState(c.ex, c.state, c.state.AppVersion()); err != nil {
+		c.t.Fatal(err)
+	}
 }
 
 // rounds is how often a transaction is executed again. A map of two entries has its rarer order in every eighth round.
@@ -141,6 +161,9 @@ func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxErro
 		c.t.Fatal(err)
 	}
 	if refused := results[0].Err; refused != nil {
+		if mapChanged(refused.Message) {
+			c.t.Fatalf("%s sends %+v: %v", from, messages, refused)
+		}
 		c.again(func() error {
 			_, _, results, err := c.ex.Build(c.state, spec, []*chain.Tx{tx})
 			switch {
@@ -167,13 +190,14 @@ func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxErro
 func (c *Chain) accept(b *block.Block, next *chain.State) {
 	c.t.Helper()
 	c.check(b)
-	if err := checkEventTypes(c.app, next.Events()); err != nil {
+	if err := cmp.Or(checkEventTypes(c.app, next.Events()), checkPostponed(next.Events())); err != nil {
 		c.t.Fatal(err)
 	}
 	if err := c.indexer.add(c.t.Context(), b, next.Events(), c.versions); err != nil {
 		c.t.Fatal(err)
 	}
 	c.state = next
+	c.blocks = append(c.blocks, b)
 }
 
 // check executes a block again, and fails the test if the result depends on anything but the state.
@@ -183,6 +207,7 @@ func (c *Chain) check(b *block.Block) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+	c.warnings.add(first.Usage())
 	c.again(func() error {
 		second, err := c.ex.Record(c.state, b)
 		if err != nil {
@@ -206,7 +231,11 @@ func (c *Chain) Query(path string, answer any) error {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	text, err := c.ex.Query(c.t.Context(), c.state, u.Path, u.Query())
+	text, usage, err := c.ex.MeasureQuery(c.t.Context(), c.state, u.Path, u.Query())
+	if errors.Is(err, chain.ErrMapChanged) {
+		c.t.Fatalf("the query %s: %v", path, err)
+	}
+	c.warnings.add(usage)
 	if err != nil {
 		return err
 	}
@@ -228,6 +257,10 @@ func (c *Chain) BalanceOf(of chain.PublicKey, asset string) string {
 	}
 	return amount.String()
 }
+
+// Root returns the root of the present state, in hex. It covers the events of all blocks, too. The same test gives the
+// same root on every machine, so a test that compares it with a constant shows that released code has not changed.
+func (c *Chain) Root() string { return c.state.Root().String() }
 
 // Reader returns a reader of the application's present state.
 func (c *Chain) Reader() chain.Reader { return c.state.View(c.app.Name()) }

@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -93,6 +94,7 @@ func NewCluster(tb testing.TB, nodes int, app chain.App, o Options) *Cluster {
 	}
 	c.configure(o.genesis(tb, app), o.Node)
 	tb.Cleanup(func() {
+		c.checkAtEnd()
 		for i := range c.nodes {
 			c.end(i, (*running).kill) // in good order the last ones would wait for a majority
 		}
@@ -113,6 +115,26 @@ func NewCluster(tb testing.TB, nodes int, app chain.App, o Options) *Cluster {
 	}
 	c.Leader()
 	return c
+}
+
+// checkAtEnd fails the test if the version that runs on the nodes cannot read its maps.
+func (c *Cluster) checkAtEnd() {
+	c.t.Helper()
+	i := slices.IndexFunc(c.nodes, func(n *running) bool { return n != nil })
+	if i < 0 || c.t.Failed() {
+		return
+	}
+	st := c.nodes[i].State()
+	ex, err := chain.New(c.cfgs[i].Genesis, c.cfgs[i].Apps...)
+	if err != nil || !ex.HasCode(st.AppVersion()) {
+		return // the test is about a program without that code
+	}
+	if err := checkState(ex, st, st.AppVersion()); errors.Is(err, chain.ErrMapChanged) {
+		c.t.Error(err)
+	}
+	if p, _ := st.Postponed(); mapChanged(p.Reason) {
+		c.t.Errorf("a scheduled message %s: %s", p.Type, p.Reason)
+	}
 }
 
 // configure makes the configs of all nodes.

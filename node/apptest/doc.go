@@ -13,7 +13,10 @@
 // also at another date and in other time zones. The test fails, and names the key, if the results differ: then the
 // application depends on a clock, on the machine's zone, on random numbers or on the order of a Go map, and its nodes
 // could not agree. Scheduled messages and migrations get the same check. It changes time.Local for a moment, which
-// parallel tests can see.
+// parallel tests can see. At the end of the test it executes the whole chain again, which finds a cache in a variable.
+//
+// The test fails if a version does not list one of its maps in [chain.Uses], or cannot read one, even where the test
+// expects a rejection. Its log has a warning for each call that has used more than half of a limit.
 //
 // The clock of such a chain does not advance until the test moves it. So a deadline can be tested to the millisecond:
 //

@@ -30,6 +30,7 @@ const (
 	brokenRule       = "the rule is broken"
 	appPanics        = "the application panics"
 	notDeterministic = "the application is not deterministic"
+	unreadableMap    = "the state cannot be read"
 	indexFails       = "the application's index fails"
 	clusterFails     = "the cluster fails"
 	wrongAnswer      = "a client got a wrong answer"
@@ -234,7 +235,7 @@ func (r *simRun) draw(s *step) (from string, message json.RawMessage, err error)
 	}
 	if app, ok := versions[0].(chain.Describer); ok && m == nil {
 		r.mu.Lock()
-		from, m = newDrawer(rng, r.Balances, r.seen).message(app)
+		from, m = newDrawer(rng, r.Balances, r.seen, time.UnixMilli(st.TimeMs())).message(app)
 		r.mu.Unlock()
 	}
 	if m == nil || err != nil {
@@ -321,6 +322,8 @@ func (r *simRun) checkReason(reason, of string) {
 		r.fail(appPanics, "%s", of)
 	} else if strings.Contains(reason, notDeterministic) {
 		r.fail(notDeterministic, "%s", of)
+	} else if mapChanged(reason) {
+		r.fail(unreadableMap, "%s", of)
 	}
 }
 
@@ -417,6 +420,10 @@ func (r *simRun) apply(ctx context.Context, b *block.Block) {
 		}
 	}
 	r.checkRule(next)
+	r.checkState(next)
+	if rec, err := r.ex.Record(parent, b); err == nil { // Apply has just read the same state
+		r.warnings.add(rec.Usage())
+	}
 	newestFirst := slices.Clone(r.versions)
 	slices.Reverse(newestFirst)
 	if err := r.indexer.add(ctx, b, next.Events(), newestFirst); err != nil {
@@ -426,16 +433,26 @@ func (r *simRun) apply(ctx context.Context, b *block.Block) {
 
 // replay executes the blocks of a run once more.
 func (r *simRun) replay() {
-	st := r.indexer.first
-	for i := 0; i < len(r.blocks) && r.failure == nil; i++ {
-		next, err := r.ex.Replay(st, r.blocks[i])
-		if err != nil {
-			r.failure = &failure{
-				notDeterministic,
-				fmt.Sprint("at another date: ", r.ex.Diagnose(st, r.blocks[i], block.Result{})),
-			}
+	if r.failure != nil {
+		return
+	}
+	if err := executeAgain(r.ex, r.indexer.first, r.blocks); err != nil {
+		r.failure = &failure{notDeterministic, fmt.Sprint("at another date, and ", err)}
+	}
+}
+
+// checkState checks the maps of the version that has written a state, and those of the next one, which may come after
+// any block. During a migration the next one would have to wait for its end.
+func (r *simRun) checkState(st *chain.State) {
+	i := slices.IndexFunc(r.versions, func(a chain.App) bool { return a.CodeVersion() == st.AppVersion() })
+	versions := r.versions[i:min(i+2, len(r.versions))]
+	if st.Migration() != nil {
+		versions = versions[:1]
+	}
+	for _, v := range versions {
+		if err := checkState(r.ex, st, v.CodeVersion()); err != nil {
+			r.fail(unreadableMap, "%v", err)
 		}
-		st = next
 	}
 }
 

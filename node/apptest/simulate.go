@@ -26,8 +26,8 @@ type Simulation struct {
 	// a run can be repeated. Messages may well be rejected.
 	//
 	// Without Next, or if its message is nil, an account of Balances sends any type of [chain.Handlers]. The fields get
-	// small numbers, the assets and accounts of Balances, and the values that fields of the same name had in earlier
-	// messages and events.
+	// small numbers, the assets and accounts of Balances, the values that fields of the same name had in earlier
+	// messages and events, and the edges of their types, such as 2^63 and the empty string.
 	Next func(r chain.Reader, rng *rand.Rand) (from string, message any)
 	// Runs is the number of runs, with the seeds from 1 on. The default is 3. A run takes about a second.
 	Runs int
@@ -54,9 +54,9 @@ const (
 // returns an error if one is broken. It must not keep r or use t. [Version] helps if the rule depends on the version.
 // There is at most one Simulation.
 //
-// The test also fails if the application panics, is not deterministic, stops a node or an upgrade, or accepts no
-// transaction at all, and if an answer to a client does not match the chain. Simulate then leaves out steps for as long
-// as the failure stays, and prints the remaining ones with the command that repeats them.
+// The test also fails if the application panics, is not deterministic, cannot read one of its maps, stops a node or an
+// upgrade, or accepts no transaction at all, and if an answer to a client does not match the chain. Simulate then
+// leaves out steps for as long as the failure stays, and prints the remaining ones with the command that repeats them.
 //
 // APPTEST_SEEDS=1-500 in the environment selects other runs, and APPTEST_STEPS=4,17 only some of their steps. A seed
 // fixes the steps, but not the order of goroutines: a failure that needs a narrow race may take several attempts. Do
@@ -94,6 +94,7 @@ type simulator struct {
 	t        *testing.T
 	versions []chain.App // the oldest first
 	check    func(r chain.Reader) error
+	warnings limitWarnings
 }
 
 func newSimulator(t *testing.T, app chain.App, check func(r chain.Reader) error, s Simulation) *simulator {
@@ -120,6 +121,7 @@ func newSimulator(t *testing.T, app chain.App, check func(r chain.Reader) error,
 // runAll runs all seeds, and returns the report of the first failure, "" if there is none.
 func (s *simulator) runAll() string {
 	s.t.Helper()
+	defer s.warnings.log(s.t)
 	first, last, only := s.selection()
 	accepted, rejected := map[string]int{}, map[string]int{}
 	example := ""

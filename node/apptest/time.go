@@ -25,7 +25,7 @@ func (c *Chain) Wait(d time.Duration) []block.Event {
 // WaitUntil sets the chain's clock to a later time. It does not wait itself. Scheduled messages and the steps of a
 // migration are executed at their times, up to and including t. WaitUntil returns their events. A message that fails
 // does not fail the test: it is logged, and has the event [chain.EventDueFailed] or [chain.EventDuePostponed]. One that
-// schedules itself again and again without a pause does.
+// fails with [chain.ErrMapChanged] does, and so does one that schedules itself again and again without a pause.
 func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 	c.t.Helper()
 	if t.Before(c.Now()) {
@@ -84,14 +84,21 @@ func (c *Chain) ownBlock(txs ...*chain.Tx) []block.Event {
 }
 
 // Upgrade switches the chain to another version of the application, and runs its Migrate. The steps of a
-// [chain.MovedMap] follow in Wait, one for each [chain.StepPause]. So a test can send messages between them. The chain
-// must have neither listeners nor approvers.
+// [chain.MovedMap] follow in Wait, one for each [chain.StepPause]. So a test can send messages between them. The test
+// fails where a cluster would refuse the switch, and if the version cannot read some entry of a map, or a waiting
+// message. The chain must have neither listeners nor approvers.
 func (c *Chain) Upgrade(next chain.App) {
 	c.t.Helper()
 	c.versions = append([]chain.App{next}, c.versions...)
 	ex, err := chain.New(c.genesis, c.versions...)
 	if err != nil {
 		c.t.Fatal(err)
+	}
+	if err := checkState(ex, c.state, next.CodeVersion()); err != nil {
+		c.t.Fatal(err)
+	}
+	if _, err := ex.TryMigrate(c.t.Context(), c.state, next.CodeVersion()); err != nil {
+		c.t.Fatalf("the trial of version %s: %v", next.CodeVersion(), err)
 	}
 	c.ex = ex
 	c.app = next

@@ -3,6 +3,7 @@ package apptest
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -44,6 +45,7 @@ var savings = chain.NewMap[uint64, uint64]("savings")
 
 func newBank(version string, more ...chain.Handler) bank {
 	return bank{version: version, Handlers: append(chain.Handlers{
+		chain.Uses(savings),
 		chain.On("open", func(ctx *chain.Context, m open) error {
 			for n := m.From; n < m.To; n++ {
 				if err := savings.Set(ctx, n, 100); err != nil {
@@ -88,12 +90,12 @@ func bankWithInterest(period time.Duration) bank {
 
 // movedSavings returns the migration to a Map with texts as keys.
 func movedSavings(value func(old uint64) uint64) chain.Handler {
-	return chain.MovedMap("savings-2", savings,
+	return chain.Uses(chain.MovedMap("savings-2", savings,
 		func(n, old uint64) (string, uint64) { return fmt.Sprint(n), value(old) },
 		func(text string) (n uint64, ok bool) {
 			_, err := fmt.Sscan(text, &n)
 			return n, err == nil
-		}).Migration()
+		}))
 }
 
 func unchanged(n uint64) uint64 { return n }
@@ -144,18 +146,30 @@ func TestOtherZoneBesideOtherGoroutines(t *testing.T) {
 // failureOf returns the text with which a test on a Chain fails.
 func failureOf(t *testing.T, app chain.App, o Options, test func(c *Chain)) string {
 	t.Helper()
+	return outcomeOf(t, app, o, test).text
+}
+
+// outcomeOf runs a test on a Chain, with its cleanups.
+func outcomeOf(t *testing.T, app chain.App, o Options, test func(c *Chain)) *failing {
+	t.Helper()
 	f := &failing{T: t}
-	func() {
+	run := func(part func()) {
 		defer func() {
 			if v := recover(); v != nil && v != any(f) {
 				panic(v)
 			}
 		}()
+		part()
+	}
+	run(func() {
 		c := New(f, app, o)
 		c.otherDate = func(fn func()) { atOtherDate(t, fn) }
 		test(c)
-	}()
-	return f.text
+	})
+	for _, cleanup := range slices.Backward(f.cleanups) {
+		run(cleanup)
+	}
+	return f
 }
 
 func TestFaultsOfScheduledAreNamed(t *testing.T) {

@@ -211,7 +211,7 @@ func TestOldProgramAfterTheSwitch(t *testing.T) {
 			},
 		})
 		if err := c.nodes[0].ProposeUpgrade(t.Context(), "tally-3", false); err == nil ||
-			!strings.Contains(err.Error(), "no node has code tally-3") {
+			!strings.Contains(err.Error(), "no node can run tally-3") {
 			t.Errorf("a version that no node has: %v", err)
 		}
 		if _, err := c.Sender(processor).Send(t.Context(),

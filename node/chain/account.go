@@ -93,6 +93,15 @@ func (a *account) append(buf []byte) []byte {
 	return buf
 }
 
+// holdingBytes returns the size of the encoded holdings.
+func (a *account) holdingBytes() (size int) {
+	var buf [1 + AmountBytes]byte
+	for _, h := range a.holdings {
+		size += 1 + len(h.asset) + len(h.amount.AppendShort(buf[:0]))
+	}
+	return size
+}
+
 // decodeAccount decodes the output of encode. It returns [ErrBadState] for anything else.
 func decodeAccount(data []byte) (account, error) { return decodeAccountParts(data, true) }
 

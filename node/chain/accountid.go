@@ -2,16 +2,12 @@ package chain
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 )
-
-// ErrNoOwner is returned for an account for which nobody can sign, or for which anybody can.
-var ErrNoOwner = errors.New("nobody can own this account")
 
 // ParseAccount decodes the id of an account as people write it: 64 hex digits, or the 0x address of an external wallet.
 // An address with letters of both cases must have a valid checksum. Signed payloads have only the first form.

@@ -90,11 +90,9 @@ func (e *Executor) Fingerprints() map[string]string {
 	all := map[string]string{}
 	for _, c := range e.apps {
 		lines := slices.Clone(c.dueTypes)
-		if h, ok := c.app.(interface{ handlers() Handlers }); ok {
-			for _, x := range h.handlers() {
-				if x.handle != nil {
-					lines = append(lines, fmt.Sprintf("%q %v %s", x.typ, x.dueOnly, shapeOf(x.message)))
-				}
+		for _, x := range handlersOf(c.app) {
+			if x.handle != nil {
+				lines = append(lines, fmt.Sprintf("%q %v %s", x.typ, x.dueOnly, shapeOf(x.message)))
 			}
 		}
 		slices.Sort(lines)

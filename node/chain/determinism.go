@@ -17,6 +17,7 @@ import (
 type Recording struct {
 	height block.Height
 	txs    []recordedTx
+	usage  []Usage
 }
 
 type recordedTx struct {
@@ -38,8 +39,11 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 	for _, raw := range b.Txs {
 		tx, fault := e.decode(raw)
 		recorded := recordedTx{hash: raw.Hash(), changes: map[string][]byte{}}
+		var call string
+		before := r.overlay.accesses + r.due.accesses
 		if fault == nil {
 			recorded.types = tx.Types()
+			call = r.callName(tx)
 			if fault, err = r.attempt(func() (*TxError, error) { return r.checkAndExecute(tx) }); err != nil {
 				return nil, fmt.Errorf("record block %d: %w", b.Header.Height, err)
 			}
@@ -47,6 +51,9 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 		r.overlay.changes(recorded.changes)
 		if fault != nil {
 			recorded.fault = fault.Error()
+		} else if call != "" {
+			accesses := r.overlay.accesses + r.due.accesses - before
+			rec.usage = append(rec.usage, r.usage(call, accesses, recorded.changes)...)
 		}
 		rec.txs = append(rec.txs, recorded)
 		if recorded.fault != "" {
@@ -257,7 +264,7 @@ func describeKey(key string) string {
 		return "the supply of " + key[len(supplyPrefix):]
 	case strings.HasPrefix(key, keyEvents):
 		return "event " + key[len(keyEvents):]
-	case strings.HasPrefix(key, keyScheduledPrefix), strings.HasPrefix(key, keyQueuePrefix):
+	case strings.HasPrefix(key, timePrefix) && key != keyLastTimer:
 		return fmt.Sprintf("the scheduled message with the timer %d", timerOfKey(key))
 	case strings.HasPrefix(key, appPrefix):
 		_, own, _ := strings.Cut(key, "\x00")

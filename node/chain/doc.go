@@ -25,7 +25,7 @@
 //	}
 //
 //	wanted                                     use
-//	typed state, indexes, pages                [Map], [Index], [Value], [Counter]
+//	typed state, indexes, pages                [Map], [Index], [Value], [Counter], listed in [Uses]
 //	state as bytes, in byte order              [Context] Get, Set, Delete, Range, RangeBack
 //	assets; an escrow; payments of users       [Context] Transfer, Mint, Burn; [ModuleAccount]; [Transfers]
 //	an error with a code for programs          [Reject], [RejectForNow]

@@ -15,17 +15,17 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// RunDue is the type of the message that executes the first scheduled message. It is alone in its transaction, whose
-// account is [Timekeeper]. Only [Executor.Build] makes it.
-const RunDue = "run_due"
-
-// The types of the events about scheduled messages. Their fields are timer, due (Unix milliseconds), reason, and except
-// for a step of a migration, message.
+// The types of the events about scheduled messages. The first two have the fields timer, due (Unix milliseconds),
+// reason, and except for a step of a migration, message.
 const (
-	// EventDueFailed means that the message had no effect, and is not repeated.
+	// EventDueFailed means that the handler has returned an error of [Reject]. The message had no effect, and is not
+	// repeated.
 	EventDueFailed = "due.failed"
-	// EventDuePostponed means that the message is tried again at the time in the field "until".
+	// EventDuePostponed means that the message has failed in another way, or that the leader could not execute it. It
+	// had no effect, and is tried again at the time in the field "until", or at once after a switch of the version.
 	EventDuePostponed = "due.postponed"
+	// EventMigrated is the type of the event after the migration of a [MovedMap]. Its fields are name and entries.
+	EventMigrated = "migration.done"
 )
 
 // No further scheduled message begins in a block that has reached one of these bounds (PROTOCOL W2).
@@ -86,8 +86,8 @@ func (t *Tx) runsDue() bool {
 type dueProgress struct {
 	count    int
 	accesses int
-	last     []byte // the queueKey of the last one
-	over     bool   // no more is due
+	passed   queuePositions
+	over     bool // no more is due
 }
 
 // nextDue returns the scheduled message that has to be the next transaction, nil if there is none. A message that the
@@ -102,21 +102,15 @@ func (ex *execution) nextDue() (*scheduledMessage, error) {
 	case d.count >= maxScheduled || d.accesses >= maxDueAccesses || ex.overlay.eventBytes >= maxDueEventBytes:
 		return nil, nil
 	}
-	from := d.last
-	if from == nil {
-		from = []byte(keyQueuePrefix)
-	}
-	var first Timer
-	if err := ex.overlay.walk(from, queueKey(ex.timeMs+1, 0), func(key string, _ []byte) bool {
-		first = timerOfKey(key)
-		return false
-	}); err != nil {
+	first, err := ex.overlay.firstQueued(p.switches(), d.passed)
+	if err != nil {
 		return nil, err
 	}
-	if d.over = first == 0; d.over {
+	d.over = first.timer == 0 || first.dueMs > ex.timeMs
+	if d.over {
 		return nil, nil
 	}
-	return ex.overlay.scheduled(first)
+	return ex.overlay.scheduled(first.timer)
 }
 
 // checkDue is the part of check that is about scheduled messages.
@@ -159,7 +153,7 @@ func (m *dueMessage) execute(r *execution, ctx *Context) error {
 	}
 	r.due.count++
 	r.due.accesses += r.overlay.accesses - before
-	r.due.last = queueKey(w.queuedMs, w.timer)
+	r.due.passed.pass(w)
 	r.overlay.accesses = before // clients have their whole share of the block
 	return nil
 }
@@ -176,8 +170,8 @@ func (ex *execution) run(ctx *Context, w *scheduledMessage) error {
 		return err
 	}
 	m, err := ex.code.decodeScheduled(w.message)
-	if err != nil {
-		return fmt.Errorf("version %s cannot decode it: %w", ex.code.app.CodeVersion(), err)
+	if err != nil { // only the text: a Reject in Decode is about a client's message, and must not end this one
+		return fmt.Errorf("version %s cannot decode it: %s", ex.code.app.CodeVersion(), err.Error())
 	}
 	// The hash is the same when the transaction has the reason of a failure.
 	plain := block.Tx{Payload: ex.duePayload(ctx.tx.nonce, dueMessage{Timer: w.timer})}
@@ -186,10 +180,15 @@ func (ex *execution) run(ctx *Context, w *scheduledMessage) error {
 	return ex.call(&own, m)
 }
 
-// recordFailure verifies that a message fails, and leaves only the event of that. It postpones the message if an
-// upgrade may be the reason (PROTOCOL W3).
+// recordFailure verifies that a message fails, and leaves only the event of that. Only the App's own decision
+// ends the message. Any other failure may pass, or be corrected by a new version, so it postpones the message (PROTOCOL
+// W3).
 func (ex *execution) recordFailure(ctx *Context, w *scheduledMessage, reason string) error {
-	fault, err := ex.attempt(func() (*TxError, error) { return asFault(ex.run(ctx, w)), ex.overlay.err })
+	var returned error // stays nil if the App ends its goroutine
+	fault, err := ex.attempt(func() (*TxError, error) {
+		returned = ex.run(ctx, w)
+		return asFault(returned), ex.overlay.err
+	})
 	if err != nil {
 		return err
 	}
@@ -202,12 +201,7 @@ func (ex *execution) recordFailure(ctx *Context, w *scheduledMessage, reason str
 		return err
 	}
 	ex.overlay.change(cell).nonce = ctx.tx.nonce + 1 // the rollback has undone that, too
-	migration, err := ex.migration()
-	if err != nil {
-		return err
-	}
-	// During a migration a range may return ErrMoving, and needs more accesses. The steps themselves wait, too.
-	if migration != nil || !ex.code.decodes(w) {
+	if !isFinal(returned) || w.migrates() {
 		return ex.postpone(ctx, w, reason)
 	}
 	ctx.emitOwn(EventDueFailed, w.event(reason))
@@ -217,7 +211,11 @@ func (ex *execution) recordFailure(ctx *Context, w *scheduledMessage, reason str
 // postpone moves a message to a later time. Nothing is lost, and a corrected program can execute it then.
 func (ex *execution) postpone(ctx *Context, w *scheduledMessage, reason string) error {
 	later := *w
-	delay := firstPostponement << w.postponed
+	later.switches = ex.parent.params.switches()
+	if later.switches != w.switches { // a new version begins with the shortest delay
+		later.postponed = 0
+	}
+	delay := firstPostponement << later.postponed
 	if delay < longestPostponement {
 		later.postponed++
 	}
@@ -230,7 +228,7 @@ func (ex *execution) postpone(ctx *Context, w *scheduledMessage, reason string) 
 	event := w.event(reason)
 	event.Until = later.queuedMs
 	ctx.emitOwn(EventDuePostponed, event)
-	return errors.Join(ex.overlay.removeScheduled(w), ex.overlay.putScheduled(&later))
+	return errors.Join(ex.overlay.removeScheduled(w), ex.overlay.putScheduled(&later, reason))
 }
 
 type dueEvent struct {
@@ -312,8 +310,8 @@ func shortReason(text string) string {
 	return cmp.Or(strings.ToValidUTF8(text[:min(len(text), maxReasonBytes)], ""), "an error without a text")
 }
 
-// tryDue adds a transaction for a scheduled message of a type, unless there is a fault. refused means that it was not
-// executed.
+// tryDue adds a transaction for a scheduled message of a type, unless there is a fault. refused means that the fault
+// is the leader's own decision.
 func (b *blockBuilder) tryDue(typ string, m dueMessage) (fault *TxError, refused bool, err error) {
 	ex := b.execution
 	cell, err := ex.overlay.account(ex.timekeeper)
@@ -334,11 +332,17 @@ func (b *blockBuilder) tryDue(typ string, m dueMessage) (fault *TxError, refused
 	if err := b.announce(tx, func() string { return typ }); err != nil {
 		return nil, false, err
 	}
-	before := ex.overlay.accesses
+	before, progress := ex.overlay.accesses, ex.due
 	fault, err = ex.attempt(func() (*TxError, error) { return ex.execute(tx) })
 	ex.overlay.accesses = before
 	if err = cmp.Or(err, b.announce(nil, nil)); fault != nil || err != nil {
 		return fault, false, err
+	}
+	if m.Failed == "" && m.Postponed == "" && !b.admitsWrites(tx) {
+		ex.undo()
+		ex.due = progress
+		b.closed = true // the followers do not repeat this work, so nothing else bounds it
+		return txErrorf(Rejected, "limits.chain_bytes has no room for its writes"), true, nil
 	}
 	b.txs = append(b.txs, tx.raw)
 	b.format.bytes -= tx.Size()

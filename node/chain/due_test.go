@@ -90,6 +90,16 @@ func executeNote(ctx *Context, m note) error {
 		}
 	case "bad error":
 		return errors.New("it is \x00\xff\u2028 bad" + strings.Repeat("é", 4000))
+	case "bad rejection":
+		return fmt.Errorf("wrapped: %w", Reject("no", "it is refused"))
+	case "bad pair":
+		return errors.Join(Reject("no", "it is refused"), ErrOverflow)
+	case "bad for now":
+		return RejectForNow("not_yet", "it is early")
+	case "bad bytes":
+		for i := 0; err == nil; i++ {
+			err = ctx.Set(fmt.Append(nil, i), make([]byte, 1<<20))
+		}
 	case "bad silence":
 		return errors.New("")
 	case "bad panic":
@@ -156,6 +166,14 @@ func (l *timeline) after(d time.Duration, txs ...*Tx) (*block.Block, []TxResult)
 	}
 	l.state = next
 	return b, results
+}
+
+// runAllDue builds blocks some time later, until nothing is due.
+func (l *timeline) runAllDue(d time.Duration) {
+	l.t.Helper()
+	for b, _ := l.after(d); b != nil; {
+		b, _ = l.after(0)
+	}
 }
 
 func (l *timeline) send(messages ...any) {
@@ -302,11 +320,14 @@ func TestScheduledIsBounded(t *testing.T) {
 	}
 }
 
-// Work that fails in any way leaves one event and nothing else, and the work after it is executed.
+// Work that fails in any way leaves one event and nothing else, and the work after it is executed. Only a rejection
+// ends it.
 func TestFailureOfScheduledIsAnEvent(t *testing.T) {
 	for text, reason := range map[string]string{
 		"bad error": "it is", "bad silence": "without a text", "bad panic": "panicked: it is bad",
 		"bad exit": "ended its goroutine", "bad loop": "accesses the state more than",
+		"bad bytes": "bytes that it writes", "bad rejection": "it is refused", "bad for now": "it is early",
+		"bad pair": "would not fit",
 	} {
 		l := newTimeline(t, newDiary("a"))
 		var logged []string
@@ -320,12 +341,21 @@ func TestFailureOfScheduledIsAnEvent(t *testing.T) {
 		events := l.events()
 		l.after(0) // the loop has used up the first block
 		l.wantNotes("a b")
-		if len(events) != 1 || events[0].Type != EventDueFailed || events[0].Tx != 1 ||
+		ends, want := text == "bad rejection", EventDuePostponed
+		if ends {
+			want = EventDueFailed
+		}
+		if p, err := l.state.Postponed(); err != nil || ends != (p == Postponed{}) ||
+			!ends && (p.Count != 1 || p.Type != "note" || !strings.Contains(p.Reason, reason)) {
+			t.Errorf("%s: postponed %+v, %v", text, p, err)
+		}
+		if len(events) != 1 || events[0].Type != want || events[0].Tx != 1 ||
 			!strings.Contains(string(events[0].Fields), reason) ||
 			!strings.Contains(string(events[0].Fields), `"message":{"type":"note","text":"`+text) {
 			t.Errorf("%s: events %s", text, events)
 		}
-		if _, left := l.state.NextDue(); left || balance(t, l.state, l.user.pub, "gold") != "50" || len(logged) != 1 {
+		if _, left := l.state.NextDue(); left == ends || balance(t, l.state, l.user.pub, "gold") != "50" ||
+			len(logged) != 1 {
 			t.Errorf("%s: work is left: %t, gold %s, logged %q", text, left, balance(t, l.state, l.user.pub, "gold"),
 				logged)
 		}
@@ -348,6 +378,39 @@ func TestRefusedWorkIsPostponed(t *testing.T) {
 	l.spec.Refuse = nil
 	l.after(wait)
 	l.wantNotes("02T03:04")
+}
+
+// A new version tries all postponed work at once, before the work that is due on time. The switch itself does not
+// grow with their number. Work that fails again waits for the shortest delay.
+func TestNewVersionTriesPostponedWorkAtOnce(t *testing.T) {
+	const many = 3 * maxScheduled
+	cured := diary{version: "b", Handlers: Handlers{
+		On("plan", executePlan),
+		OnTime("note", func(ctx *Context, m note) error {
+			if m.Text == "bad silence" {
+				return ctx.Mint(newWallet(0).pub, "gold", NewAmount(1))
+			}
+			return executeNote(ctx, m)
+		}),
+	}}
+	l := newTimeline(t, newDiary("a"), cured)
+	l.send(plan{In: 1, Text: "bad silence", Count: many}, plan{In: 1, Text: "bad for now"})
+	for range 3 {
+		l.runAllDue(time.Hour)
+	}
+	l.send(plan{In: 1, Text: "on time"})
+	if fault := l.upgrade("b"); fault != nil || l.state.ResultBytes() > 1000 {
+		t.Fatalf("%v; the first block has written %d bytes", fault, l.state.ResultBytes())
+	}
+	l.after(time.Millisecond)
+	l.wantNotes("")
+	l.runAllDue(0)
+	l.wantNotes("on time")
+	p, err := l.state.Postponed()
+	if gold := balance(t, l.state, l.user.pub, "gold"); err != nil || gold != fmt.Sprint(50+many) || p.Count != 1 ||
+		p.UntilMs != l.nowMs+firstPostponement.Milliseconds() {
+		t.Errorf("%s gold, postponed %+v at %d, %v", gold, p, l.nowMs, err)
+	}
 }
 
 // wrongBlocks returns blocks that break one rule each, for a timeline whose timers 1 and 2 are due in a second.
@@ -422,8 +485,7 @@ func TestBadDeclarationsOfWork(t *testing.T) {
 	for i, handlers := range []Handlers{
 		{OnTime("plan", executeNote)},
 		{OnTime(RunDue, executeNote)},
-		{newMigration("a b", nil, nil)},
-		{newMigration("a", nil, nil), newMigration("a", nil, nil)},
+		{Uses(NewCounter("a")), Uses(NewMap[int, int]("a"))},
 	} {
 		if _, err := New(testGenesis(nil), newDiary(LedgerVersion, handlers...)); !errors.Is(err, ErrBadApp) {
 			t.Errorf("%d: %v", i, err)

@@ -292,7 +292,7 @@ func TestApplyRefusesBadBlocks(t *testing.T) {
 	}
 
 	_, err := e.Apply(s, header(func(h *block.Header) { h.StateRoot = block.Hash{7} }))
-	var mismatch *RootMismatchError
+	var mismatch *rootMismatchError
 	if !errors.As(err, &mismatch) || mismatch.Height != 1 || mismatch.Header != (block.Hash{7}) ||
 		mismatch.Computed != next.Root() || errors.Is(err, ErrInvalidBlock) {
 		t.Errorf("mismatch %+v", err)

@@ -39,7 +39,8 @@ type Genesis struct {
 	// Balances holds the initial amounts by account and asset, each above zero.
 	Balances map[PublicKey]map[string]Amount `json:"balances"`
 	// TxAccesses is how often one transaction may access the state: each call of a [Context] that reads or writes
-	// counts, and each entry that Range visits. It stops endless loops. 0 means [DefaultTxAccesses].
+	// counts, each entry that Range visits, and each 100 bytes of a write. It stops endless loops, and bounds the bytes
+	// that a transaction stores. 0 means [DefaultTxAccesses].
 	TxAccesses uint64 `json:"tx_accesses,omitempty"`
 	// App is the section of the application, a JSON object. [Genesis.AppFields] reads it.
 	App json.RawMessage `json:"app,omitempty"`

@@ -10,8 +10,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// Handler decodes and executes the messages of one type. Make one with [On] or [OnTime]. [Map.Migration] returns a
-// Handler without a type.
+// Handler decodes and executes the messages of one type. Make one with [On] or [OnTime]. [Uses] returns a Handler
+// without a type.
 type Handler struct {
 	typ     string
 	message reflect.Type
@@ -19,8 +19,8 @@ type Handler struct {
 	handle  messageHandler
 	err     error // what is wrong with the Go type
 
-	dueOnly   bool // clients cannot send the type
-	migration *migration
+	dueOnly bool // clients cannot send the type
+	maps    []declaredMap
 }
 
 // On returns a Handler that executes the messages of type typ with a function. M is a struct whose json tags name the

@@ -40,10 +40,6 @@ const (
 	FetchTimeout = 2 * time.Second
 )
 
-// LoadAnswers is the type of the message that records the answers of [Context.Load]. Its transaction directly follows
-// the one that has used them. Only the leader makes it. The processor key signs it, and it uses no nonce.
-const LoadAnswers = "load_answers"
-
 // Answer is the answer to a request.
 type Answer struct {
 	Request string `json:"request"`
@@ -73,7 +69,7 @@ func (c *Context) Load(request string) ([]byte, error) {
 	}
 	// The error stays if CheckAnswer panics and the App recovers.
 	l.err = fmt.Errorf("%w %s: the check of the answer has not ended", ErrLoad, codec.Quoted([]byte(request)))
-	answer, err := l.load(struct{ Reader }{c}, c.txIndex, request)
+	answer, err := l.load(readOnly{c}, c.txIndex, request)
 	if l.err = nil; err != nil {
 		l.err = fmt.Errorf("%w %s: %w", ErrLoad, codec.Quoted([]byte(request)), err)
 	}
@@ -234,8 +230,7 @@ func (b *blockBuilder) appendWithAnswers(tx *Tx) (TxResult, error) {
 	}
 	answers := block.SignTx(b.spec.Key, payload)
 	if tx.Size()+answers.Size() > b.left.bytes || b.left.txs < 2 {
-		ex.overlay.rollback()
-		ex.included--
+		ex.undo()
 		return b.noRoom(), nil
 	}
 	ex.included++

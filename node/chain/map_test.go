@@ -373,7 +373,6 @@ func TestBadDeclarationsOfMaps(t *testing.T) {
 		"give it a name":  func() { NewValue[deposit]("a") },
 		"two fields":      func() { NewValue[repriced]("a") },
 		"another Map":     func() { NewMap("second", index) },
-		"only a MovedMap": func() { NewMap[int, int]("a").Migration() },
 		"needs oldKey": func() {
 			MovedMap("b", NewMap[int, int]("a"), func(_, v int) (string, int) { return "", v }, nil)
 		},

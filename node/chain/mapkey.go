@@ -21,6 +21,8 @@ type keyField struct {
 	kind       keyKind
 	size       int // of the encoded field, 0 for a string
 	descending bool
+	name       string // in Go, with those of the structs around it
+	typ        reflect.Type
 }
 
 type keyKind string
@@ -41,19 +43,19 @@ const signBit = 1 << 63
 func keyLayoutOf(t reflect.Type) (keyLayout, error) {
 	switch zero := reflect.Zero(t); {
 	case t == reflect.TypeFor[Amount]():
-		return keyLayout{{kind: keyAmount, size: AmountBytes}}, nil
+		return keyLayout{{kind: keyAmount, size: AmountBytes, typ: t}}, nil
 	case t == reflect.TypeFor[time.Time]():
-		return keyLayout{{kind: keyTime, size: 8 + 4}}, nil
+		return keyLayout{{kind: keyTime, size: 8 + 4, typ: t}}, nil
 	case t.Kind() == reflect.String:
-		return keyLayout{{kind: keyString}}, nil
+		return keyLayout{{kind: keyString, typ: t}}, nil
 	case t.Kind() == reflect.Bool:
-		return keyLayout{{kind: keyBool, size: 1}}, nil
+		return keyLayout{{kind: keyBool, size: 1, typ: t}}, nil
 	case zero.CanInt():
-		return keyLayout{{kind: keyInt, size: 8}}, nil
+		return keyLayout{{kind: keyInt, size: 8, typ: t}}, nil
 	case zero.CanUint():
-		return keyLayout{{kind: keyUint, size: 8}}, nil
+		return keyLayout{{kind: keyUint, size: 8, typ: t}}, nil
 	case t.Kind() == reflect.Array && t.Elem() == reflect.TypeFor[byte]() && t.Len() > 0:
-		return keyLayout{{kind: keyBytes, size: t.Len()}}, nil
+		return keyLayout{{kind: keyBytes, size: t.Len(), typ: t}}, nil
 	case t.Kind() != reflect.Struct:
 		return nil, fmt.Errorf("%s cannot be in a key", t)
 	}
@@ -70,6 +72,7 @@ func keyLayoutOf(t reflect.Type) (keyLayout, error) {
 		}
 		for _, field := range inner {
 			field.path = slices.Concat([]int{i}, field.path)
+			field.name = strings.TrimSuffix(f.Name+"."+field.name, ".")
 			field.descending = field.descending != (order == "desc")
 			layout = append(layout, field)
 		}

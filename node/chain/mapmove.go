@@ -13,8 +13,8 @@ import (
 const maxUnmoved = 2000
 
 // MovedMap returns a [Map] that takes over the entries of a Map of the version before: with other keys, other values or
-// other indexes. It needs a new name. Add its [Map.Migration] to the Handlers of the new version, which moves any
-// number of entries while the chain runs.
+// other indexes. It needs a new name. List it in [Uses] of the new version, whose migration then moves any number of
+// entries while the chain runs.
 //
 // convert returns the new form of an entry. oldKey returns the key that convert has made a new key of, and false if
 // there can be none. Both must depend only on their arguments. oldKey is nil if all entries keep their keys.
@@ -25,6 +25,14 @@ const maxUnmoved = 2000
 // have to sort the entries that are left, and return [ErrMoving] while these are more than 2000. If the keys change, so
 // does a kept index for more than 2000 entries with one key. An App that needs a range even then reads both forms: the
 // new Map with [Span.Moved], and the old Map with the other entries.
+//
+// The migration has the name of the Map. It begins with the switch to the first version that lists the Map, and never
+// on a chain that starts with such a version. Its steps are scheduled messages of up to 250 entries, with the
+// transactions of clients between them. The event [EventMigrated] follows the last step.
+//
+// Migrations run one after the other, in the order of Uses. If an entry cannot be converted, its step has no effect and
+// is postponed, see [EventDuePostponed]. The chain goes on, and a later version can correct the conversion. The chain
+// does not switch to a version that lacks a migration which has not ended (PROTOCOL W5).
 func MovedMap[OldK, OldV, K, V any](
 	name string, old *Map[OldK, OldV], convert func(key OldK, value OldV) (K, V), oldKey func(key K) (OldK, bool),
 	indexes ...MapIndex[K, V],
@@ -44,23 +52,6 @@ func MovedMap[OldK, OldV, K, V any](
 	return m
 }
 
-// Migration returns the Handler that moves the entries into a [MovedMap]. Add it to the App's [Handlers]. It panics for
-// another Map.
-//
-// The migration has the name of the Map. It begins with the switch to the first version that has it, and never on a
-// chain that starts with such a version. Its steps are scheduled messages of up to 250 entries, with the transactions
-// of clients between them. The event [EventMigrated] follows the last step.
-//
-// Migrations run one after the other, in the order of the Handlers. If an entry cannot be converted, its step has no
-// effect and is postponed, see [EventDuePostponed]. The chain goes on, and a later version can correct the conversion.
-// The chain does not switch to a version that lacks a migration which has not ended (PROTOCOL W5).
-func (m *Map[K, V]) Migration() Handler {
-	if m.old == nil {
-		mustDeclare(m.name, errors.New("only a MovedMap has a migration"))
-	}
-	return m.old.migration()
-}
-
 // oldForm reads the entries that are still in the old Map, and returns them in their new form. It hides the old types
 // of a move.
 type oldForm[K, V any] interface {
@@ -69,7 +60,8 @@ type oldForm[K, V any] interface {
 	// batch returns the first entries within b in an order of the new Map, unsorted and maybe with others. It narrows b
 	// to the entries after them. last means that there are none.
 	batch(r Reader, o *order[K, V], b *bounds) (entries []Entry[K, V], last bool, err error)
-	migration() Handler
+	source() declaredMap
+	migration() *migration
 }
 
 type move[OldK, OldV, K, V any] struct {
@@ -235,22 +227,25 @@ func (m *move[OldK, OldV, K, V]) all(r Reader) (entries []Entry[K, V], err error
 	return entries, err
 }
 
-func (m *move[OldK, OldV, K, V]) migration() Handler {
-	return newMigration(m.to.name, m.from.prefix,
-		func(ctx *Context, stored, text []byte) error {
-			old, err := m.from.order().entry(ctx, stored, text)
-			if err != nil {
-				return err
-			}
-			e, err := m.converted(old.Key, old.Value)
-			if err != nil {
-				return err
-			}
-			if err := m.checkIndexes(old, e); err != nil {
-				return err
-			}
-			return m.to.Set(ctx, e.Key, e.Value) // which removes the old entry
-		})
+func (m *move[OldK, OldV, K, V]) source() declaredMap { return m.from }
+
+func (m *move[OldK, OldV, K, V]) migration() *migration {
+	return &migration{name: m.to.name, prefix: m.from.prefix, change: m.moveEntry}
+}
+
+func (m *move[OldK, OldV, K, V]) moveEntry(ctx *Context, stored, text []byte) error {
+	old, err := m.from.order().entry(ctx, stored, text)
+	if err != nil {
+		return err
+	}
+	e, err := m.converted(old.Key, old.Value)
+	if err != nil {
+		return err
+	}
+	if err := m.checkIndexes(old, e); err != nil {
+		return err
+	}
+	return m.to.Set(ctx, e.Key, e.Value) // which removes the old entry
 }
 
 // unmoved is the place of an entry that is still in the old Map.

@@ -130,7 +130,7 @@ func (o *order[K, V]) each(r Reader, s Span, fn func(key K, value V) (bool, erro
 	if err != nil {
 		return err
 	}
-	return o.visit(r, b, func(_ []byte, e Entry[K, V]) (bool, error) { return fn(e.Key, e.Value) })
+	return noteChanged(r, o.visit(r, b, func(_ []byte, e Entry[K, V]) (bool, error) { return fn(e.Key, e.Value) }))
 }
 
 func (o *order[K, V]) page(r Reader, s Span, cursor string, limit int) (Page[K, V], error) {
@@ -159,7 +159,7 @@ func (o *order[K, V]) page(r Reader, s Span, cursor string, limit int) (Page[K, 
 		last = position
 		return true, nil
 	})
-	return p, err
+	return p, noteChanged(r, err)
 }
 
 func (o *order[K, V]) visit(r Reader, b bounds, fn visitor[K, V]) error {
@@ -203,7 +203,7 @@ func (o *order[K, V]) entry(r Reader, stored, text []byte) (e Entry[K, V], err e
 		if text, found, err = r.Get(stored); err != nil {
 			return e, err
 		} else if !found {
-			return e, fmt.Errorf("%w: the function of index %s of %s has changed", ErrMapChanged, o.name, o.m.name)
+			return e, o.m.changed("the function of the index %s has changed", o.name)
 		}
 	}
 	if e.Key, err = o.m.decodeKey(stored); err != nil {

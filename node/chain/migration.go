@@ -13,10 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// EventMigrated is the type of the event after the last step of a [Map.Migration]. Its fields are name and entries.
-const EventMigrated = "migration.done"
-
-// StepPause is the least time between the blocks of two steps of a [Map.Migration].
+// StepPause is the least time between the blocks of two steps of the migration of a [MovedMap].
 const StepPause = 10 * time.Millisecond
 
 // A step ends after the entry with which it reaches one of these bounds. It takes a few milliseconds then.
@@ -31,11 +28,6 @@ type migration struct {
 	name   string
 	prefix []byte
 	change func(ctx *Context, key, value []byte) error
-}
-
-// newMigration returns the Handler that declares a migration. [Map.Migration] describes how it runs.
-func newMigration(name string, prefix []byte, change func(ctx *Context, key, value []byte) error) Handler {
-	return Handler{dueOnly: true, migration: &migration{name, prefix, change}}
 }
 
 func (c *appCode) findMigration(name string) *migration {
@@ -165,7 +157,7 @@ func (ex *execution) scheduleStep(p *MigrationProgress) error {
 	if old == nil {
 		err = o.addScheduled(&w)
 	} else {
-		err = o.putScheduled(&w)
+		err = o.putScheduled(&w, "")
 	}
 	p.timer = w.timer
 	p.Problem = ""
@@ -261,7 +253,8 @@ type MigrationTrial struct {
 	Steps, Entries int
 }
 
-// TryMigrations switches the state after a block to a version. It returns [ErrNoCode], or the error of [Migrator].
+// TryMigrations switches the state after a block to a version. It returns [ErrNoCode], [ErrMapChanged], or the
+// error of [Migrator].
 func (e *Executor) TryMigrations(ctx context.Context, from *State, version string) (*MigrationTrial, error) {
 	st, err := e.switched(ctx, from, version)
 	return &MigrationTrial{executor: e, State: st}, err
@@ -317,27 +310,4 @@ func (t *MigrationTrial) Left(ctx context.Context) (entries int, err error) {
 		p = &MigrationProgress{} // the others have not begun
 	}
 	return entries, nil
-}
-
-// Stranded counts the waiting messages that the version cannot decode, and describes the first. They would be
-// postponed. It returns an error of ctx or of the node store.
-func (t *MigrationTrial) Stranded(ctx context.Context) (count int, first string, err error) {
-	code, from := t.executor.codeFor(t.State.ChainVersion()), []byte(keyScheduledPrefix)
-	var bad error
-	err = t.State.tree.Range(from, codec.PrefixEnd(from), func(key, value []byte) bool {
-		var w *scheduledMessage
-		if w, bad = decodeScheduled(timerOfKey(string(key)), bytes.Clone(value)); bad != nil || w.migrates() {
-			return bad == nil
-		}
-		if _, err := code.decodeScheduled(w.message); err != nil {
-			if count++; count == 1 {
-				first = fmt.Sprintf("%s: %v", w, err)
-			}
-		}
-		return ctx.Err() == nil
-	})
-	if err = errors.Join(err, bad, ctx.Err()); err != nil {
-		return 0, "", fmt.Errorf("read the waiting messages: %w", err)
-	}
-	return count, first, nil
 }

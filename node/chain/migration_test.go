@@ -49,7 +49,7 @@ func TestMigrationOverManyBlocks(t *testing.T) {
 		v.Price++
 		return errors.Join(err, m.items.Set(ctx, keyOfItem(int(f.From)), v))
 	})
-	l := newTimeline(t, newDiary("a", m.fills()), newDiary("b", raise, m.items.Migration()))
+	l := newTimeline(t, newDiary("a", m.fills()), newDiary("b", raise, Uses(m.items)))
 	l.send(fill{0, uint64(entries / 2)})
 	l.send(fill{uint64(entries / 2), uint64(entries)})
 
@@ -97,14 +97,31 @@ func TestMigrationOverManyBlocks(t *testing.T) {
 	}))
 }
 
-// payOut is a migration that gives gold for each entry, and fails at one of them.
+// payOut is a migration that gives gold for each entry, and fails at one of them. It leaves the entries where they are.
 func payOut(m itemMaps, name string, failAt int) Handler {
-	return newMigration(name, m.old.prefix, func(ctx *Context, key, _ []byte) error {
+	pay := func(ctx *Context, key, _ []byte) error {
 		if n, _ := m.old.decodeKey(key); n == failAt {
 			panic("a surprise")
 		}
 		return errors.Join(ctx.Mint(newWallet(0).pub, "gold", NewAmount(1)), ctx.Emit("paid", nil))
-	})
+	}
+	return Uses(&withMigration{NewMap[int, int](name), m.old, &migration{name, m.old.prefix, pay}})
+}
+
+// withMigration is a map with any migration.
+type withMigration struct {
+	*Map[int, int]
+	old       declaredMap
+	migration *migration
+}
+
+func (w *withMigration) declaration() declaredMap { return w }
+
+func (w *withMigration) describe() mapDescription {
+	d := w.Map.describe()
+	d.old = w.old
+	d.migration = w.migration
+	return d
 }
 
 // stuckMigration returns a chain at version b, whose migration has failed at entry 600 of 1000. Version c lacks the
@@ -113,7 +130,8 @@ func stuckMigration(t *testing.T) *timeline {
 	t.Helper()
 	m := newItemMaps()
 	l := newTimeline(t, newDiary("a", m.fills(), payOut(m, "never", -1)), newDiary("b", payOut(m, "pay", 600)),
-		newDiary("c"), newDiary("d", payOut(m, "second", -1), payOut(m, "pay", -1), payOut(m, "never", -1)),
+		newDiary("c", Uses(m.old)),
+		newDiary("d", payOut(m, "second", -1), payOut(m, "pay", -1), payOut(m, "never", -1)),
 		newDiary("e", payOut(m, "pay", -1)), newDiary("early", payOut(m, "pay", 0)))
 	l.send(fill{0, 1000})
 	if _, err := l.leader.TryMigrate(t.Context(), l.state, "early"); err == nil ||
@@ -170,7 +188,7 @@ func TestMoveThatLosesEntriesFails(t *testing.T) {
 	m := newItemMaps()
 	halved := MovedMap("halved", m.old, func(n int, text string) (int, string) { return n / 2, text },
 		func(n int) (int, bool) { return 2 * n, true })
-	l := newTimeline(t, newDiary("a", m.fills()), newDiary("b", halved.Migration()))
+	l := newTimeline(t, newDiary("a", m.fills()), newDiary("b", Uses(halved)))
 	l.send(fill{0, 2})
 	if _, err := l.leader.TryMigrate(t.Context(), l.state, "b"); err == nil ||
 		!strings.Contains(err.Error(), "oldKey") {
@@ -182,7 +200,7 @@ func TestMoveThatChangesAKeptIndexFails(t *testing.T) {
 	m := itemMapsWith("rank")
 	dearer := MovedMap("dearer", m.old, func(n int, text string) (int, item) { return n, item{text, 100} }, nil,
 		NewIndex("rank", func(_ int, v item) itemRank { return itemRank(v) }))
-	l := newTimeline(t, newDiary("a", m.fills()), newDiary("b", dearer.Migration()))
+	l := newTimeline(t, newDiary("a", m.fills()), newDiary("b", Uses(dearer)))
 	l.send(fill{0, 1})
 	if _, err := l.leader.TryMigrate(t.Context(), l.state, "b"); err == nil ||
 		!strings.Contains(err.Error(), "new name") {
@@ -196,43 +214,52 @@ func TestRehearsalOfScheduled(t *testing.T) {
 	l.send(plan{In: 1, Text: "a"}, plan{In: 1, Text: "b"})
 	start := l.state
 	b, _ := l.after(time.Second, l.tx(plan{In: 1, Text: "c"}))
-	for version, want := range map[string]int{"b": 2, "same": 0} {
-		trial, err := l.leader.TryMigrations(t.Context(), start, version)
-		must(t, err)
-		if n, first, err := trial.Stranded(t.Context()); err != nil || n != want || (first != "") != (want > 0) {
-			t.Errorf("%s: %d stranded, %s, %v", version, n, first, err)
-		}
-		r, err := l.leader.Rehearse(t.Context(), start, version, b.Header.Height,
-			func(block.Height) (*block.Block, error) { return b, nil })
-		must(t, err)
-		if notes, _, _ := r.State.View("diary").Get([]byte("notes")); len(r.Rejected) != want ||
-			(string(notes) == "a b ") != (want == 0) {
-			t.Errorf("%s: notes %q, rejected %+v", version, notes, r.Rejected)
-		}
+	if _, err := l.leader.TryMigrate(t.Context(), start, "b"); !errors.Is(err, ErrBadSchedule) ||
+		!strings.Contains(err.Error(), `{"type":"note","text":"a"}`) {
+		t.Errorf("a version that cannot decode the waiting messages: %v", err)
 	}
+	r, err := l.leader.Rehearse(t.Context(), start, "same", b.Header.Height,
+		func(block.Height) (*block.Block, error) { return b, nil })
+	must(t, err)
+	if notes, _, _ := r.State.View("diary").Get([]byte("notes")); len(r.Rejected) > 0 || string(notes) != "a b " {
+		t.Errorf("notes %q, rejected %+v", notes, r.Rejected)
+	}
+	if fault := l.upgrade("b"); fault != nil { // without a trial
+		t.Fatal(fault)
+	}
+	forgetful.version = "c"
+	next := newExecutor(t, l.leader.genesis, l.leader.codeFor("b").app, forgetful)
+	_, err = next.TryMigrate(t.Context(), l.state, "c")
+	must(t, err)
 }
 
-// Work that needs an order which the migration has not made yet runs later. Other failures are final afterwards.
+// Work that needs an order which the migration has not made yet runs later. A rejection is final all the same.
 func TestWorkThatFailsDuringAMigrationIsPostponed(t *testing.T) {
 	m := newItemMaps()
 	census := OnTime("note", func(ctx *Context, text note) error {
-		if _, err := count(ctx, m.items, All()); err != nil {
+		if err := executeNote(ctx, text); err != nil {
 			return err
 		}
-		return executeNote(ctx, text)
+		_, err := count(ctx, m.items, All())
+		return err
 	})
-	l := newTimeline(t, newDiary("a", m.fills()), diary{Handlers{m.fills(), census, m.items.Migration()}, "b"})
-	l.send(fill{0, maxUnmoved + 1}, plan{In: 1, Text: "counted"}, plan{In: 1, Text: "bad error"})
+	l := newTimeline(t, newDiary("a", m.fills()), diary{Handlers{m.fills(), census, Uses(m.items)}, "b"})
+	l.send(fill{0, maxUnmoved + 1}, plan{In: 1, Text: "counted"}, plan{In: 1, Text: "bad rejection"})
 	if fault := l.upgrade("b"); fault != nil {
 		t.Fatal(fault)
+	}
+	l.after(time.Millisecond)
+	events := l.events()
+	if len(events) != 2 || events[0].Type != EventDuePostponed || events[1].Type != EventDueFailed {
+		t.Errorf("events %s", events)
 	}
 	for l.state.Migration() != nil {
 		l.after(StepPause)
 	}
 	l.after(firstPostponement)
 	l.wantNotes("counted")
-	if _, left := l.state.NextDue(); left || len(l.events()) != 1 || l.events()[0].Type != EventDueFailed {
-		t.Errorf("work is left: %t, events %s", left, l.events())
+	if _, left := l.state.NextDue(); left {
+		t.Error("work is left")
 	}
 }
 

@@ -7,6 +7,19 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
+// The types of the leader's own messages, besides those of an upgrade.
+const (
+	// RunDue is the type of the message that executes the first scheduled message. It is alone in its transaction,
+	// whose account is [Timekeeper]. Only [Executor.Build] makes it.
+	RunDue = "run_due"
+	// LoadAnswers is the type of the message that records the answers of [Context.Load]. Its transaction directly
+	// follows the one that has used them. Only the leader makes it. The processor key signs it, and it uses no nonce.
+	LoadAnswers = "load_answers"
+	// RotateProcessor is the type of the message that replaces the processor key. It is the first transaction of its
+	// block. Only the leader makes it, and the new key signs it.
+	RotateProcessor = "rotate_processor"
+)
+
 // ownMessage is a decoded message of the chain itself. It belongs to no [App]: all code versions execute it in the same
 // way.
 type ownMessage interface {

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -54,21 +55,28 @@ const (
 // When ctx ends, Query ends with the next access to the state, which does not read the node store any more. An App that
 // makes none is not stopped, so callers that cannot wait call Query on a goroutine of its own.
 func (e *Executor) Query(ctx context.Context, s *State, path string, args url.Values) (json.RawMessage, error) {
+	answer, _, err := e.query(ctx, s, path, args)
+	return answer, err
+}
+
+func (e *Executor) query(
+	ctx context.Context, s *State, path string, args url.Values,
+) (answer json.RawMessage, accesses int, err error) {
 	code := e.codeFor(s.AppVersion())
 	if code == nil {
-		return nil, fmt.Errorf("%w: %q", ErrNoCode, s.AppVersion())
+		return nil, 0, fmt.Errorf("%w: %q", ErrNoCode, s.AppVersion())
 	}
 	q, ok := code.app.(Querier)
 	if !ok {
-		return nil, ErrNoQuery
+		return nil, 0, ErrNoQuery
 	}
-	var answer json.RawMessage
-	err := s.Read(ctx, code.app.Name(), func(r Reader) error {
+	view := s.view(code.app.Name())
+	err = view.read(ctx, maxQueryReads, func(r Reader) error {
 		v, err := q.Query(r, path, args)
 		if errors.Is(err, ErrQueryArgs) {
 			return err
 		}
-		if err != nil {
+		if err = cmp.Or(view.overlay.mapChanged, err); err != nil {
 			return fmt.Errorf("%w: %w", ErrQuery, err)
 		}
 		if answer, err = codec.CompactJSON(v); err != nil {
@@ -78,22 +86,26 @@ func (e *Executor) Query(ctx context.Context, s *State, path string, args url.Va
 	})
 	switch {
 	case errors.Is(err, ErrNoQuery):
-		return nil, ErrNoQuery
+		return nil, 0, ErrNoQuery
 	case err != nil:
-		return nil, err
+		return nil, 0, err
 	case len(answer) > maxAnswerBytes:
-		return nil, ErrQueryTooLarge
+		return nil, 0, ErrQueryTooLarge
 	}
-	return answer, nil
+	return answer, view.overlay.accesses, nil
 }
 
 // Read calls fn with a reader of an App's state, on a goroutine of its own and with the limit of a query. When ctx
 // ends, fn ends with its next access to the state. Read returns the error of fn, [ErrQueryTooLarge], a
 // [*QueryPanicError], an error of ctx, or one of the node store.
 func (s *State) Read(ctx context.Context, app string, fn func(r Reader) error) error {
-	r := s.view(app)
-	o := r.overlay
-	o.accessEnd = maxQueryReads
+	return s.view(app).read(ctx, maxQueryReads, fn)
+}
+
+// read is [State.Read] for a new view, with a limit of accesses.
+func (c *Context) read(ctx context.Context, limit int, fn func(r Reader) error) error {
+	o := c.overlay
+	o.accessEnd = limit
 	o.ctx = ctx
 	err := errAppExited
 	done := make(chan struct{})
@@ -104,7 +116,7 @@ func (s *State) Read(ctx context.Context, app string, fn func(r Reader) error) e
 				close(done)
 			}
 		}()
-		err = protect(o, func() error { return fn(struct{ Reader }{r}) })
+		err = protect(o, func() error { return fn(readOnly{c}) })
 		ended = true
 	}()
 	<-done

@@ -55,7 +55,7 @@ func (e *Executor) switched(ctx context.Context, from *State, version string) (*
 	if err != nil {
 		return nil, err
 	}
-	if err := r.setParam(keyChainVersion, []byte(version)); err != nil {
+	if err := r.setVersion(from.ChainVersion(), version, from.height); err != nil {
 		return nil, err
 	}
 	st, err := r.finish()

@@ -10,10 +10,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// RotateProcessor is the type of the message that replaces the processor key. It is the first transaction of its block.
-// Only the leader makes it, and the new key signs it.
-const RotateProcessor = "rotate_processor"
-
 // rotationMessage is the content of [RotateProcessor].
 type rotationMessage struct {
 	Type string `json:"type"`

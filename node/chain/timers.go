@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
@@ -30,9 +29,9 @@ func OnTime[M any](typ string, execute func(ctx *Context, m M) error) Handler {
 // KiB. The version of the App that runs at t decodes it.
 //
 // Scheduled messages are executed in the order of their times, and for equal times in the order of the calls. Each has
-// a transaction of its own, with the usual limits. If the message fails it has no effect, is not repeated, and the
-// chain emits the event "due.failed". Only if the version cannot decode it, or while a migration runs, it is
-// postponed instead.
+// a transaction of its own, with the usual limits. A message that fails has no effect. If its handler has returned an
+// error of [Reject], the message ends with the event [EventDueFailed]. After any other failure it is postponed, see
+// [EventDuePostponed].
 //
 // A block has at most 256 scheduled messages, and the rest follows in the next blocks. Transactions of clients can come
 // before that rest: a message that depends on a deadline has to check [Context.Time], too.
@@ -97,27 +96,66 @@ func (s *State) Backlog() (typ string, err error) {
 	if dueMs, waits := s.NextDue(); !waits || dueMs > s.timeMs+immediateMs {
 		return "", nil
 	}
-	var first Timer
-	from := []byte(keyQueuePrefix)
-	if err := s.tree.Range(from, codec.PrefixEnd(from), func(key, _ []byte) bool {
-		first = timerOfKey(string(key))
-		return false
-	}); err != nil {
-		return "", fmt.Errorf("read the queue of messages: %w", err)
+	o := newOverlay(s.tree)
+	first, err := o.firstQueued(s.params.switches(), queuePositions{})
+	if err != nil {
+		return "", err
 	}
-	w, err := newOverlay(s.tree).scheduled(first)
+	w, err := o.scheduled(first.timer)
 	if w == nil {
 		return "", err
 	}
 	return w.messageType(), nil
 }
 
+// maxCountedPostponed keeps [State.Postponed] quick.
+const maxCountedPostponed = 1000
+
+// Postponed describes the scheduled messages that wait for another attempt.
+type Postponed struct {
+	// Count is their number. More means that the count has ended early.
+	Count int
+	More  bool
+	// Type, Reason and UntilMs are those of the message that waits longest from now on. Type is empty for a step of a
+	// migration, and UntilMs is in Unix milliseconds.
+	Type, Reason string
+	UntilMs      int64
+}
+
+// Postponed returns the messages that were postponed and have not run since, the zero value if there are none.
+func (s *State) Postponed() (Postponed, error) {
+	var p Postponed
+	var last Timer
+	from := []byte(keyPostponedPrefix)
+	if err := s.tree.RangeBack(from, codec.PrefixEnd(from), func(key, reason []byte) bool {
+		if p.Count == 0 {
+			last = timerOfKey(string(key))
+			p.Reason = string(reason)
+		}
+		p.More = p.Count == maxCountedPostponed
+		if !p.More {
+			p.Count++
+		}
+		return !p.More
+	}); err != nil {
+		return Postponed{}, fmt.Errorf("read the postponed messages: %w", err)
+	}
+	w, err := newOverlay(s.tree).scheduled(last)
+	if w == nil {
+		return Postponed{}, err
+	}
+	p.Type = w.messageType()
+	p.UntilMs = w.queuedMs
+	return p, nil
+}
+
 // scheduledMessage is a message that waits for its time, or the next step of the migrations.
 type scheduledMessage struct {
 	timer     Timer
 	dueMs     int64
-	queuedMs  int64 // later than dueMs if it was postponed
-	postponed uint8 // how often
+	queuedMs  int64  // later than dueMs if it was postponed
+	postponed uint8  // how often by one version, up to the longest delay
+	switches  uint32 // the chain's number of earlier versions when it was last postponed
 	sender    PublicKey
 	message   []byte // JSON; empty for a step of the migrations
 }
@@ -141,52 +179,34 @@ func (w *scheduledMessage) String() string {
 	return fmt.Sprintf("a scheduled message %.200s", w.message)
 }
 
-const workVersion = 1
+const workVersion = 2
+
+// scheduledHeadBytes is the size of an encoded scheduledMessage without its JSON.
+const scheduledHeadBytes = 1 + 8 + 8 + 1 + 4 + len(PublicKey{})
 
 func (w *scheduledMessage) encode() []byte {
 	buf := binary.BigEndian.AppendUint64([]byte{workVersion}, uint64(w.dueMs))
 	buf = binary.BigEndian.AppendUint64(buf, uint64(w.queuedMs))
-	buf = append(append(buf, w.postponed), w.sender[:]...)
+	buf = binary.BigEndian.AppendUint32(append(buf, w.postponed), w.switches)
+	buf = append(buf, w.sender[:]...)
 	return append(buf, w.message...)
 }
 
 // decodeScheduled decodes the output of encode. It returns [ErrBadState] for anything else.
 func decodeScheduled(t Timer, data []byte) (*scheduledMessage, error) {
-	const head = 1 + 8 + 8 + 1 + len(PublicKey{})
-	if len(data) < head || data[0] != workVersion {
+	if len(data) < scheduledHeadBytes || data[0] != workVersion {
 		return nil, fmt.Errorf("%w: the message of timer %d", ErrBadState, t)
 	}
 	return &scheduledMessage{
 		timer: t, dueMs: int64(binary.BigEndian.Uint64(data[1:])),
 		queuedMs: int64(binary.BigEndian.Uint64(data[9:])), postponed: data[17],
-		sender: PublicKey(data[18:head]), message: data[head:],
+		switches: binary.BigEndian.Uint32(data[18:]), sender: PublicKey(data[22:scheduledHeadBytes]),
+		message: data[scheduledHeadBytes:],
 	}, nil
 }
 
 func scheduledKey(t Timer) []byte {
 	return binary.BigEndian.AppendUint64([]byte(keyScheduledPrefix), uint64(t))
-}
-
-// queueKey returns the key that orders the queue: by time, then by Timer (PROTOCOL W1).
-func queueKey(timeMs int64, t Timer) []byte {
-	key := binary.BigEndian.AppendUint64([]byte(keyQueuePrefix), uint64(timeMs))
-	return binary.BigEndian.AppendUint64(key, uint64(t))
-}
-
-// timerOfKey returns the Timer at the end of a workKey or queueKey.
-func timerOfKey(key string) Timer { return Timer(binary.BigEndian.Uint64([]byte(key[len(key)-8:]))) }
-
-// readNextDue returns the time of the first message in the queue, 0 if there is none.
-func readNextDue(tree *merkle.Map) (timeMs int64, err error) {
-	from := []byte(keyQueuePrefix)
-	err = tree.Range(from, codec.PrefixEnd(from), func(key, _ []byte) bool {
-		timeMs = int64(binary.BigEndian.Uint64(key[len(from):]))
-		return false
-	})
-	if err != nil {
-		return 0, fmt.Errorf("read the queue of messages: %w", err)
-	}
-	return timeMs, nil
 }
 
 // scheduled returns the message of a Timer, nil if there is none.
@@ -213,37 +233,41 @@ func (o *overlay) addScheduled(w *scheduledMessage) error {
 		w.timer += Timer(binary.BigEndian.Uint64(last))
 	}
 	return errors.Join(o.set([]byte(keyLastTimer), binary.BigEndian.AppendUint64(nil, uint64(w.timer))),
-		o.putScheduled(w))
+		o.putScheduled(w, ""))
 }
 
-func (o *overlay) putScheduled(w *scheduledMessage) error {
+// putScheduled stores a message, and queues it. reason is why it is postponed, if it is.
+func (o *overlay) putScheduled(w *scheduledMessage, reason string) error {
 	o.queueChanged = true
-	return errors.Join(o.set(scheduledKey(w.timer), w.encode()), o.set(queueKey(w.queuedMs, w.timer), []byte{}))
+	return errors.Join(o.set(scheduledKey(w.timer), w.encode()), o.set(w.queueKey(), append([]byte{}, reason...)))
 }
 
 func (o *overlay) removeScheduled(w *scheduledMessage) error {
 	o.queueChanged = true
-	return errors.Join(o.set(scheduledKey(w.timer), nil), o.set(queueKey(w.queuedMs, w.timer), nil))
+	return errors.Join(o.set(scheduledKey(w.timer), nil), o.set(w.queueKey(), nil))
 }
 
 // handlers returns the Handlers that an App embeds.
 func (h Handlers) handlers() Handlers { return h }
 
-// readSchedules finds the migrations and the types of scheduled messages that the App declares, and checks them.
-func (c *appCode) readSchedules() error {
-	c.dueTypes = slices.Clone(c.types)
-	embeds, ok := c.app.(interface{ handlers() Handlers })
-	if !ok {
-		return nil
+// handlersOf returns the Handlers that an App embeds, nil if it embeds none.
+func handlersOf(app App) Handlers {
+	if embeds, ok := app.(interface{ handlers() Handlers }); ok {
+		return embeds.handlers()
 	}
-	for _, h := range embeds.handlers() {
-		switch {
-		case h.migration != nil:
-			if name := h.migration.name; !codec.ValidName(name) || c.findMigration(name) != nil {
-				return fmt.Errorf("the name %q of a migration is invalid or appears twice", name)
+	return nil
+}
+
+// readHandlers finds the maps and the types of scheduled messages that the App declares, and checks them.
+func (c *appCode) readHandlers() error {
+	c.dueTypes = slices.Clone(c.types)
+	for _, h := range handlersOf(c.app) {
+		for _, m := range h.maps {
+			if err := c.addMap(m, false); err != nil {
+				return err
 			}
-			c.migrations = append(c.migrations, h.migration)
-		case h.dueOnly && h.handle != nil:
+		}
+		if h.dueOnly && h.handle != nil {
 			if h.typ == "" || slices.Contains(c.dueTypes, h.typ) || slices.Contains(c.own, ownType(h.typ)) {
 				return fmt.Errorf("message type %q is empty or appears twice", h.typ)
 			}
@@ -272,11 +296,6 @@ func (c *appCode) encodeScheduled(message any) ([]byte, error) {
 		return nil, fmt.Errorf("%w: the App cannot decode message %T: %w", ErrBadSchedule, message, err)
 	}
 	return text, nil
-}
-
-func (c *appCode) decodes(w *scheduledMessage) bool {
-	_, err := c.decodeScheduled(w.message)
-	return err == nil
 }
 
 func (c *appCode) decodeScheduled(text []byte) (Message, error) {

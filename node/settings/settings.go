@@ -211,8 +211,8 @@ type Limits struct {
 	// BlockWork is the time after which the leader executes no further transaction for a block. Rejected ones count,
 	// too. A client that keeps the leader busy delays the others by a few times as much.
 	BlockWork Duration `json:"block_work"`
-	// ChainBytes bounds the average growth of the chain; 0 means no limit. Near the limit, transactions are answered
-	// 429, large ones first.
+	// ChainBytes bounds the average growth of the chain: its blocks, their writes and their events. 0 means no limit.
+	// Near the limit, transactions are answered 429, large ones first.
 	ChainBytes int `json:"chain_bytes" unit:"bytes a second" reload:"yes"`
 	// ChainBurst bounds how much the chain may grow at once after a pause, in addition to limits.chain_bytes.
 	ChainBurst int `json:"chain_burst" unit:"bytes" reload:"yes"`
@@ -286,6 +286,6 @@ func (l *Limits) Check(p *Problems) {
 
 // The default limits of the chain's growth: at full speed the burst lasts for more than two hours.
 const (
-	DefaultChainBytes = 1 << 20
+	DefaultChainBytes = 3 << 20
 	DefaultChainBurst = 8 << 30
 )

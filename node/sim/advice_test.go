@@ -450,6 +450,8 @@ func TestEveryAdviceIsFollowed(t *testing.T) {
 		api.ReasonDamaged:      "TestMistakeDeletedFiles",
 		api.ReasonHandler:      "TestMistakeExit",
 		api.ReasonScheduled:    "TestMistakeExit",
+		api.ReasonCrashed:      "TestMistakeLatePanic",
+		api.ReasonKilled:       "TestMistakeLatePanic",
 		api.ReasonQuery:        "TestMistakeQuery",
 		api.ReasonIndex:        "TestDatabaseFails",
 		api.ReasonWebhook:      "TestWebhook",

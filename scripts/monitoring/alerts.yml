@@ -44,14 +44,14 @@ groups:
 
       # A node needs an operator.
       - alert: BatonNodeFault
-        expr: baton_health{reason=~"frozen|removed|replaced|no_majority|recovering|cut_off|large_packets|stuck|peer_link|other_chain|other_cluster|code_missing|processor_key|disk_full|disk_failing|damaged|index"} == 1
+        expr: baton_health{reason=~"crashed|frozen|removed|replaced|no_majority|recovering|cut_off|large_packets|stuck|peer_link|other_chain|other_cluster|code_missing|processor_key|disk_full|disk_failing|damaged|index"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.reason }}"
           description: "`baton status` on that machine has the details and the next step."
       - alert: BatonNodeProblem
-        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|udp_lost|disk_low|clock|application|backup|certificate|index_behind|webhook|bridge|other_program|nondeterminism|handler|query|scheduled|replica"} == 1
+        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|udp_lost|disk_low|clock|application|backup|certificate|index_behind|webhook|bridge|other_program|nondeterminism|handler|killed|query|scheduled|replica"} == 1
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -267,7 +268,7 @@ func TestMistakeExit(t *testing.T) {
 	}
 	c.do("later fatal")
 	c.shows(`ended a process of this node, or did not return, in a message later`)
-	c.shows(`a scheduled message later has failed or was postponed`)
+	c.shows(`postponed scheduled messages: 1, such as later until`)
 	c.allHave(c.pays())
 
 	first := c.processors[0]
@@ -288,6 +289,33 @@ func TestMistakeExit(t *testing.T) {
 	c.await("the message do", func() (bool, error) { _, err := c.send(c.ann, mistake{"nothing"}); return true, err })
 }
 
+// A goroutine panics after its handler has returned, on all nodes. No work is to blame, and the death shows all the
+// same. So do a fatal error of the runtime, and a kill.
+func TestMistakeLatePanic(t *testing.T) {
+	c := newOopsCluster(t, 0, 0)
+	history := func(pattern string) {
+		t.Helper()
+		c.await("the history "+pattern, func() (bool, error) {
+			_, out, _ := clitest.Run(t, c.program, "history", "--config", c.processors[0].Config)
+			return regexp.MustCompile(pattern).MatchString(out), nil
+		})
+	}
+	var s api.Status
+	c.ok(c.processors[1].GetJSON(t.Context(), patience, "/v1/status", &s))
+	c.ok(syscall.Kill(s.PID, syscall.SIGKILL))
+	c.shows(`(?s)^OK.*node2.*its process died at .*: signal: killed`)
+	history(`node2.* dies: signal: killed`)
+
+	c.do("panic afterwards")
+	for _, n := range c.processors {
+		c.shows(`(?s)^WARNING.*` + n.ID + `[^\n]*its process died at [^\n]*: panic: no connection\n`)
+		history(n.ID + `.* dies: panic: no connection\n`)
+	}
+	c.rejects("overflow", "died")
+	c.shows(`its process died at .*: a fatal error of the Go runtime`)
+	c.pays()
+}
+
 // An endless loop holds up one leader, which rejects the transaction and restarts.
 func TestMistakeLoop(t *testing.T) {
 	c := newOopsCluster(t, 0, 0)
@@ -300,7 +328,7 @@ func TestMistakeLoop(t *testing.T) {
 		t.Error("no log has the stack of the handler")
 	}
 	c.do("later loop")
-	c.shows(`a scheduled message later has failed or was postponed`)
+	c.shows(`postponed scheduled messages: 1, such as later until`)
 	c.pays()
 }
 

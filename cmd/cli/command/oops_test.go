@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log"
 	"os"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"time"
@@ -38,7 +39,9 @@ func newOops(version string) oops {
 	later := func(ctx *chain.Context, m laterMistake) error { return makeMistake(ctx, mistake(m)) }
 	ask := func(_ chain.Reader, q mistake) (string, error) { return "fine", makeMistake(nil, q) }
 	return oops{
-		chain.Handlers{chain.Transfers(), chain.On("do", makeMistake), chain.OnTime("later", later)},
+		chain.Handlers{
+			chain.Transfers(), chain.On("do", makeMistake), chain.OnTime("later", later), chain.Uses(oopsNotes),
+		},
 		chain.Queries{chain.OnQuery("ask", ask), chain.OnQuery("other", ask)},
 		version,
 	}
@@ -86,6 +89,11 @@ func makeMistake(ctx *chain.Context, m mistake) (err error) {
 	case "panic beside":
 		go panic("as asked")
 		select {}
+	case "panic afterwards":
+		time.AfterFunc(300*time.Millisecond, func() { panic("no connection\nto the mail server") })
+	case "overflow":
+		debug.SetMaxStack(1 << 20)
+		return makeMistake(ctx, m)
 	case "loop":
 		for time.Now().Year() > 0 { //nolint:revive // that is the mistake
 		}

@@ -144,6 +144,7 @@ func newMarket() market {
 	return market{chain.Handlers{
 		chain.On("order", func(*chain.Context, order) error { return nil }),
 		chain.On("send", func(*chain.Context, struct{}) error { return nil }),
+		chain.On("cancel_all", func(*chain.Context, struct{}) error { return nil }),
 	}}
 }
 
@@ -201,9 +202,10 @@ func TestMessageCommands(t *testing.T) {
 	if m := sent(); !reflect.DeepEqual(m, want) {
 		t.Errorf("sent %v, want %v", m, want)
 	}
-	if code, _, stderr := p.run(t, "tx", "message-send", "--api", url, "--key", key); code != 0 ||
-		sent()["type"] != "send" {
-		t.Error(stderr)
+	for command, typ := range map[string]string{"message-send": "send", "cancel-all": "cancel_all"} {
+		if code, _, stderr := p.run(t, "tx", command, "--api", url, "--key", key); code != 0 || sent()["type"] != typ {
+			t.Errorf("%s: %s", command, stderr)
+		}
 	}
 	for _, tt := range []struct{ flag, value, want string }{
 		{"--item-count", "256", "a whole number"},

@@ -192,6 +192,9 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	cfg.Apps = p.Apps
 	cfg.Version = codeVersion(p.version)
 	cfg.SupervisorPID = parent.PID()
+	if death, died := parent.LastDeath(); died {
+		cfg.LastDeath = node.Death(death)
+	}
 	cfg.Status = func(text string) {
 		_ = held.release() // the log of a long start is written at once
 		_ = parent.Status(text)

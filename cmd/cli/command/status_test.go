@@ -216,8 +216,8 @@ func (n adminNode) RehearseUpgrade(_ context.Context, req api.RehearsalRequest) 
 		Migration: &api.MigrationEstimate{
 			Names: []string{"lots"}, Entries: 200_000, Tried: 50_000, Blocks: 800, StepMicros: 3000, Millis: 8000,
 		},
-		Stranded: 2, FirstStranded: "close", SwitchMicros: 40,
-		Differences: []api.RehearsalDifference{{Prefix: "shop", Key: `"open"`, Present: `"1"`}},
+		SwitchMicros: 40,
+		Differences:  []api.RehearsalDifference{{Prefix: "shop", Key: `"open"`, Present: `"1"`}},
 	}, nil
 }
 
@@ -280,8 +280,7 @@ proposed is c (block 900), confirming
 	clitest.MustHave(t, good(t, "upgrade", "rehearse", "--config", conf, "--to", "c"),
 		"the switch stops the chain for 40µs",
 		"the migration lots takes about 8s on idle nodes, and longer on busy ones or with slow disks: "+
-			"200000 entries in 800 blocks of 3ms each",
-		"2 scheduled messages would wait for a version that decodes them, such as close")
+			"200000 entries in 800 blocks of 3ms each")
 	var members api.Members
 	clitest.ReadJSON(t, good(t, "member", "list", "--json", "--config", conf), &members)
 	if len(members.Members) != 3 || members.Quorum != 2 || members.ConfigVersion != 1 {

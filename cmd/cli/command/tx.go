@@ -34,11 +34,10 @@ func newTxCmd(p *Program) *cobra.Command {
 	for _, m := range modulesWith[TxCommands](p) {
 		cmds = append(cmds, m.TxCommands(p)...)
 	}
-	own := append(slices.Clone(cmds), send)
 	transfer := chain.Handlers{chain.Transfers()}.Messages()[0]
 	for _, m := range p.messages(transfer) {
-		name := m.name
-		if slices.ContainsFunc(own, func(c *cobra.Command) bool { return c.Name() == name }) {
+		name := strings.ReplaceAll(m.name, "_", "-")
+		for slices.ContainsFunc(append(cmds, send), func(c *cobra.Command) bool { return c.Name() == name }) {
 			name = messagePrefix + name
 		}
 		switch newest := m.forms[0].MessageType; {

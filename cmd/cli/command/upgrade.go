@@ -271,10 +271,6 @@ func rehearsalText(r *api.Rehearsal) string {
 			strings.Join(m.Names, ", "), time.Duration(m.Millis)*time.Millisecond, m.Entries, m.Blocks,
 			micros(m.StepMicros), m.Tried)
 	}
-	if r.Stranded > 0 {
-		line("%d scheduled messages would wait for a version that decodes them, such as %s", r.Stranded,
-			r.FirstStranded)
-	}
 	line("%d transactions are rejected now", r.RejectedCount)
 	for _, x := range r.Rejected {
 		line("  block %d, transaction %d: %s", x.Height, x.Index, x.Reason)

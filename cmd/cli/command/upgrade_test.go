@@ -152,7 +152,8 @@ func TestUpgradeMistakes(t *testing.T) {
 	}
 	mistake("version \"shop 2\" is not 1 to 64 characters", propose("shop 2"))
 	mistake("the chain runs shop-1 already", propose("shop-1"))
-	mistake("no node has code shop-3: install it first; node1: the program has shop-2, shop-1", propose("shop-3"))
+	mistake("no node can run shop-3: install it first, or correct it; node1: the program has shop-2, shop-1",
+		propose("shop-3"))
 	mistake("nothing is proposed", []string{"upgrade", "cancel", "--config", u.conf})
 	mistake("nothing is proposed: an operator begins with", confirm(listener, "shop-2"))
 

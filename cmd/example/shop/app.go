@@ -16,6 +16,7 @@ type App struct {
 // New returns the application with its messages and queries.
 func New() App {
 	return App{chain.Handlers{
+		chain.Uses(settings, ids, lots),
 		chain.On("offer", offer),
 		chain.On("buy", buy),
 		chain.On("cancel", cancel),

@@ -110,12 +110,30 @@ func TestOffersExpire(t *testing.T) {
 	c.Wait(time.Minute - time.Millisecond)
 	c.Send("bob", Buy{Asset: "gold", Count: 14, Limit: 20})
 	for _, e := range c.Wait(time.Millisecond) {
-		if e.Type == chain.EventDueFailed {
+		if e.Type == chain.EventDuePostponed {
 			t.Errorf("%s", e.Fields)
 		}
 	}
 	if c.Balance("ann", "gold") != "86" || len(offersOf(t, c)) != 0 {
 		t.Errorf("ann has %s gold, offers %v", c.Balance("ann", "gold"), offersOf(t, c))
+	}
+}
+
+// Version 1 is released, so its blocks must give the same states for ever. If this test fails, undo the change, and
+// make it in a new version.
+func TestFirstVersionIsUnchanged(t *testing.T) {
+	o := options()
+	o.App = Settings{FeePercent: 10, TxFee: 1}
+	o.Balances["ann"]["native"] = 10
+	c := apptest.New(t, New(), o)
+	c.Send("ann", Offer{Asset: "gold", Count: 10, Price: 30, Seconds: 60})
+	c.Send("ann", Offer{Asset: "gold", Count: 10, Price: 20})
+	c.Send("ann", Offer{Asset: "gold", Count: 10, Price: 40})
+	c.Send("bob", Buy{Asset: "gold", Count: 15, Limit: 30})
+	c.Wait(time.Minute)
+	c.Send("ann", Offer{Asset: "gold", Count: 1, Price: 50}, Cancel{ID: offersOf(t, c)[0].ID})
+	if root := c.Root(); root != "815a2ed01bcd96291d6278ec9595973ec7b38cbdd2a151bcd951818ed5d65f67" {
+		t.Errorf("the root is %s", root)
 	}
 }
 

@@ -35,7 +35,8 @@
 //	supervisor -> worker   "reload\n" or "stop\n"; the end of the pipe means that the supervisor is gone
 //
 // Descriptor 5 is memory that the supervisor shares with its workers (poison.go). Writing a transaction to it costs
-// nanoseconds, and the supervisor can read it after the worker has died.
+// nanoseconds, and the supervisor can read it after the worker has died. Descriptor 6 is a file in memory, to which the
+// Go runtime copies a panic. The supervisor passes its first line to the next worker, which reports it (death.go).
 //
 // The worker signs the notice in advance. The supervisor has no key and reads no config.
 //

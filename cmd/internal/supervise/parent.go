@@ -57,6 +57,11 @@ func Attach(quit func()) (*Parent, error) {
 	if err != nil {
 		return nil, err
 	}
+	if poison != nil { // otherwise the supervisor is another program, and passes no such file
+		if err := reportCrashes(); err != nil {
+			return nil, err
+		}
+	}
 	return &Parent{
 		pid: os.Getppid(), quit: quit, poison: poison, slots: freeSlots(poison), out: out, in: in,
 		reloads: make(chan struct{}, 1),

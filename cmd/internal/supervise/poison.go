@@ -40,6 +40,8 @@ type poison struct {
 	// count is the number of entries of list, the work that has ended a worker. The newest replace the oldest.
 	count uint64
 	list  [1024]work
+	// death is that of the worker before the present one.
+	death death
 }
 
 // shareMemory makes the memory and maps it into this process. Workers inherit the file.

@@ -16,6 +16,7 @@ const (
 	toSupervisor   = 3
 	fromSupervisor = 4
 	sharedMemory   = 5
+	crashOutput    = 6
 )
 
 // Messages of a supervisor.

@@ -151,6 +151,11 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 	}
 	//nolint:errcheck // the end of the pipe is a message too
 	defer toWorker.Close()
+	crash, err := memoryFile()
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("crash output: %w", err), workerOut.Close(), workerIn.Close())
+	}
+	defer crash.Close() //nolint:errcheck // only read from
 	//nolint:noctx // the worker is stopped by a message, so that it can transfer leadership
 	cmd := exec.Command(s.opt.Command[0], s.opt.Command[1:]...)
 	if _, err := os.Stat(runningProgram); err == nil {
@@ -158,7 +163,7 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 	}
 	cmd.Stdout, cmd.Stderr = s.opt.Stdout, s.opt.Stderr
 	cmd.Env = append(cmd.Environ(), s.opt.Env...)
-	cmd.ExtraFiles = []*os.File{workerOut, workerIn, s.memory}
+	cmd.ExtraFiles = []*os.File{workerOut, workerIn, s.memory, crash}
 	err = cmd.Start()
 	_, _ = workerOut.Close(), workerIn.Close() // the worker has its own copies
 	if err != nil {
@@ -216,6 +221,10 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 		return nil, fmt.Errorf("wait for the worker: %w", err)
 	}
 	end.state = cmd.ProcessState
+	s.poison.death = death{}
+	if !end.decided() {
+		s.poison.death = newDeath(end, crash)
+	}
 	return end, nil
 }
 

@@ -1,14 +1,17 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 )
 
 // stepDownsAlarm is how many leaderships in a row must end without a commit until that is a problem.
@@ -37,6 +40,8 @@ type Facts struct {
 	NoCode bool
 	// Backlog is that of its newest final state, see chain.State.Backlog.
 	Backlog string
+	// Postponed is that of the same state.
+	Postponed chain.Postponed
 	// StepDowns counts the leaderships that it has given up for lack of a commit since its start.
 	StepDowns uint64
 	// InitialMembers are the ids of the nodes that form the cluster. NoBootstrap is why this node forms none, or "".
@@ -47,6 +52,24 @@ type Facts struct {
 	// Stranger names a node with a leader that is not in the config, and RemovedBy a node that has removed this one.
 	Stranger, RemovedBy string
 	Links               map[string]Link // by id
+}
+
+// Death describes how a process of a node has ended without announcing it.
+type Death struct {
+	Time time.Time
+	// Cause is the first line of its panic, or else its exit status or signal.
+	Cause string
+	// Killed means that a signal has ended it.
+	Killed bool
+}
+
+// Problem returns the problem that the next process reports.
+func (d Death) Problem() api.Problem {
+	reason := api.ReasonCrashed
+	if d.Killed {
+		reason = api.ReasonKilled
+	}
+	return NewProblem(reason, "its process died at %s, and was restarted: %s", Date(d.Time.UnixMilli()), d.Cause)
 }
 
 // Link is the state of the connections to another member.
@@ -111,6 +134,9 @@ func (e *Examiner) Examine(f *Facts, now time.Time) []api.Problem {
 			"scheduled messages %s are due without a pause: one schedules itself at once, or very many were due",
 			f.Backlog))
 	}
+	if f.Postponed.Count > 0 && f.Cluster.Leader == f.Cluster.Node {
+		problems = append(problems, postponed(f.Postponed))
+	}
 	if f.AwaitedVoters > 0 {
 		problems = append(problems, recovering(f.Cluster, f.AwaitedVoters))
 	}
@@ -118,6 +144,19 @@ func (e *Examiner) Examine(f *Facts, now time.Time) []api.Problem {
 		problems = append(problems, p)
 	}
 	return append(problems, e.progress(f, now)...)
+}
+
+// postponed returns the problem of scheduled messages that wait for another attempt.
+func postponed(p chain.Postponed) api.Problem {
+	count := strconv.Itoa(p.Count)
+	if p.More {
+		count = "more than " + count
+	}
+	problem := NewProblem(api.ReasonScheduled, "postponed scheduled messages: %s, such as %s until %s: %.200q", count,
+		cmp.Or(p.Type, "a step of the migration"), Date(p.UntilMs), p.Reason)
+	problem.Next = "If the reason does not pass by itself, release a version that executes the message, or ends it " +
+		"with chain.Reject. A new version tries all of them at once."
+	return problem
 }
 
 // wait returns what a node without a leader waits for.

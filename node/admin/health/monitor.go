@@ -81,6 +81,7 @@ var kinds = []kind{
 		"Keep all data directories, and fix the application. See APPLICATION-FAULTS.md.",
 	},
 	{api.ReasonHandler, true, 0, "Fix the application. If a message is the cause, see `baton message disable`."},
+	{api.ReasonCrashed, true, 0, "Read the log of that node, which has the stack, and fix the program."},
 	{api.ReasonQuery, true, 0, "Fix the application, and restart the node's service."},
 	{api.ReasonClock, true, 0, "Check `timedatectl` on all machines."},
 	{api.ReasonUDPLost, true, 0, "Open the gossip port for UDP between these machines."},
@@ -105,6 +106,7 @@ var kinds = []kind{
 	},
 	{api.ReasonCertificate, false, 0, "Renew api.tls_cert, and run `baton reload`."},
 	{api.ReasonBehind, false, patience, "Wait until the node has caught up."},
+	{api.ReasonKilled, false, 0, "If no operator has done that, look for a lack of memory in `journalctl -k`."},
 }
 
 // The kinds of alarms that are events and no lasting problems. All other kinds are reasons.

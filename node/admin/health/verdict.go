@@ -283,8 +283,12 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 			waits := slices.Contains([]api.Reason{
 				api.ReasonNoLeader, api.ReasonNoMajority, api.ReasonNoCluster, api.ReasonCutOff, api.ReasonRemoved,
 			}, p.Reason)
-			// Without a leader the verdict has the wait. With one, a member that has just found it waits no longer.
-			if Fresh(m) && (!waits || c.Leader != "" && m.Leader == "") {
+			switch {
+			case !Fresh(m):
+			case p.Reason == api.ReasonKilled: // mostly an operator's own doing, so it does not change the verdict
+				facts = append(facts, about(m, p).Text)
+			case !waits || c.Leader != "" && m.Leader == "":
+				// Without a leader the verdict has the wait. With one, a member that has just found it waits no longer.
 				problems = append(problems, about(m, p))
 			}
 		}

@@ -31,6 +31,7 @@ const (
 	kindSilent   = "silent"
 	kindReturned = "returned"
 	kindStart    = "start"
+	kindDeath    = "death"
 	kindStop     = "stop"
 	kindVersion  = "version"
 	kindKey      = "key"

@@ -96,6 +96,14 @@ func (r *Recorder) Started(version string) {
 		r.name(core.NodeID(r.cfg.ID)), version, after)
 }
 
+// Died records the death of this node's last process, once.
+func (r *Recorder) Died(d health.Death) {
+	at := d.Time.UnixMilli()
+	key := fmt.Sprint(kindDeath, " ", r.cfg.ID, " ", at)
+	e := api.HistoryEntry{Time: at, Kind: kindDeath, Member: r.cfg.ID, Key: key}
+	r.record(zerolog.DebugLevel, e, "the process of %s dies: %s", r.name(core.NodeID(r.cfg.ID)), d.Cause)
+}
+
 // Stopping records that this node stops. err is nil for an orderly stop.
 func (r *Recorder) Stopping(err error) {
 	e, name := api.HistoryEntry{Kind: kindStop, Member: r.cfg.ID}, r.name(core.NodeID(r.cfg.ID))

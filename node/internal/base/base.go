@@ -115,6 +115,9 @@ func Open(cfg *Config, files Files, genesis execution.GenesisSource) (_ *Base, e
 	}
 	b.Backend = &Backend{base: b}
 	b.Monitor = health.NewMonitor(cfg.Logger, b.Metrics)
+	if d := cfg.LastDeath; !d.Time.IsZero() {
+		b.Monitor.Note("", d.Problem(), time.Until(d.Time.Add(execution.TroubleLasts)))
+	}
 	if b.Executor, err = cfg.NewExecutor(); err != nil {
 		return nil, err
 	}

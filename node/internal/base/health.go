@@ -71,6 +71,7 @@ func ReportText(r api.Reason) string {
 		api.ReasonIndex:          "the database of its index, or the application's Index, fails",
 		api.ReasonNondeterminism: "it could not reproduce a block",
 		api.ReasonHandler:        "the application has ended its process",
+		api.ReasonCrashed:        "its process has crashed, and was restarted",
 		api.ReasonQuery:          "a query does not return",
 		api.ReasonDiskLow:        "its disk has little free space",
 		api.ReasonDiskFull:       "its disk is full",

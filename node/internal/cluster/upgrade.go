@@ -214,7 +214,7 @@ const noStateYet = "it has the code, and no state of the chain yet"
 func (u *Upgrades) CheckProposal(ctx context.Context, version string) error {
 	ready, missing := u.Ready(ctx, u.cfg.Chain.State(), version)
 	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m api.NotReady) bool { return m.Why == noStateYet }) {
-		return fmt.Errorf("no node has code %s: install it first; %s", version, describeMissing(missing))
+		return fmt.Errorf("no node can run %s: install it first, or correct it; %s", version, describeMissing(missing))
 	}
 	return nil
 }

@@ -34,8 +34,8 @@ func TestWantedVersion(t *testing.T) {
 		"it is proposed already":      {"2", true, open, nil, 0, ""},
 		"another version is proposed": {"3", true, open, nil, 0, "2 is proposed already: cancel that first"},
 		"no node has the code": {
-			"2", true, plainState(t), errors.New("no node has code 2"), 2,
-			"no node has code 2",
+			"2", true, plainState(t), errors.New("no node can run 2"), 2,
+			"no node can run 2",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -81,8 +81,6 @@ func (r *appReport) scheduled(s chain.Scheduled) {
 	if s.Fault == nil {
 		return
 	}
-	r.monitor.Note(typ, health.NewProblem(api.ReasonScheduled,
-		"a scheduled message %s has failed or was postponed: %.200q", typ, s.Fault.Message), TroubleLasts)
 	r.log.Warn().Stringer("work", s.Name).Str("reason", s.Fault.Message).Bytes("stack", s.Fault.Stack).
 		Msg("a scheduled message of the application has failed: the events due.failed and due.postponed list all of it")
 }

@@ -27,6 +27,9 @@ func (e *Engine) dueDelay(t target, nowMs int64) time.Duration {
 	if e.cfg.Disk != nil && e.cfg.Disk.NoSpace() { // the reserve is not for blocks
 		return longestDueWait
 	}
+	if e.cfg.Growth.Low(time.Now()) { // a series could fill the disks, and leave clients no room
+		return longestDueWait
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if len(e.inflight.blocks) > 0 {

@@ -127,9 +127,10 @@ func (f *finalizer) publish(ctx context.Context, t finalTask) error {
 	}
 	f.final.add(block.Final{Block: b, Signature: signature, CTerm: uint64(t.commitTerm)}, st)
 	f.signatures.ForgetUpTo(t.ref.Height)
-	f.states.evictBelow(t.ref.Height, b.Size())
+	size := b.Size() + st.ResultBytes()
+	f.states.evictBelow(t.ref.Height, size)
 	if b.Header.Proposer != f.cfg.ID { // own blocks count when their transactions leave the pool
-		f.cfg.Growth.Grown(time.Now(), time.UnixMilli(b.Header.TimeMs), b.Size())
+		f.cfg.Growth.Grown(time.Now(), time.UnixMilli(b.Header.TimeMs), size)
 	}
 	f.logRefused()
 	f.cfg.Observer.Finalized(b)

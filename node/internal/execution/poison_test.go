@@ -114,21 +114,15 @@ func TestUndeterministicApplicationIsNamed(t *testing.T) {
 	}
 }
 
-// One machine may compute wrong results, in any number of blocks. Only a second proposer shows that the transaction is
-// the cause. With two running nodes the second one is this node.
-func TestOneProposerConvictsNothing(t *testing.T) {
+// A suspect gets a block of its own, and is convicted if this node cannot reproduce that one either.
+func TestSuspectIsConvictedAlone(t *testing.T) {
 	w := newWorld(t)
-	first, second := []*chain.Tx{w.tx(0, 0)}, []*chain.Tx{w.tx(1, 0)}
+	both, other := []*chain.Tx{w.tx(0, 0), w.tx(1, 0)}, []*chain.Tx{w.tx(2, 0)}
 	var s poisonTxs
-	for range 3 {
-		if s.suspect("node3", first) || s.suspect("node3", second) {
-			t.Fatal("the blocks of one node have convicted a transaction")
-		}
+	if s.suspect(both) || s.suspect(both) || s.suspect(other) {
+		t.Error("a transaction is convicted with others, or by its first block")
 	}
-	if !s.suspect("node2", first) {
-		t.Error("the block of a second node has not convicted the transaction")
-	}
-	if s.together("node1", second); !s.suspect("node3", second) {
-		t.Error("a transaction is not convicted after this node has proposed it, too")
+	if n := s.together(both); n != 1 || !s.suspect(both[:n]) {
+		t.Errorf("%d suspects are built together, or the first one is not convicted alone", n)
 	}
 }

@@ -47,6 +47,9 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 	if problem := end.VersionProblem(version); problem != "" {
 		return api.Rehearsal{}, errors.New(problem)
 	}
+	if err := e.cfg.Executor.CheckState(ctx, end, version); err != nil {
+		return api.Rehearsal{}, err
+	}
 	start, err := e.rehearsalStart(end, blocks)
 	if err != nil {
 		return api.Rehearsal{}, err
@@ -98,8 +101,8 @@ func (e *Engine) rehearseMigrations(ctx context.Context, out *api.Rehearsal, end
 		return err
 	}
 	out.SwitchMicros = time.Since(began).Microseconds()
-	if out.Stranded, out.FirstStranded, err = trial.Stranded(ctx); err != nil || trial.State.Migration() == nil {
-		return err
+	if trial.State.Migration() == nil {
+		return nil
 	}
 	second := *trial
 	estimate := api.MigrationEstimate{Names: trial.State.Migration().Names}

@@ -20,10 +20,11 @@ type stateCache struct {
 }
 
 // keepStates is the most committed heights whose states stay in memory. Each state holds what the next block replaced,
-// a few times that block's size. So the blocks above the lowest state may have keepStateBytes together.
+// a few times the size of that block with its result. So these sizes above the lowest state may be keepStateBytes
+// together.
 const (
 	keepStates     = 8
-	keepStateBytes = 16 << 20
+	keepStateBytes = 32 << 20
 )
 
 func newStateCache() *stateCache {

@@ -124,6 +124,10 @@ func (e *Engine) buildUpgrade(t target, nowMs int64) (delay time.Duration, done 
 			return 0, false, nil
 		}
 		e.initiate.CompareAndSwap(wanted, nil)
+		if err := e.cfg.Executor.CheckListed(parent, open.Version); err != nil {
+			e.cfg.Logger.Warn().Err(err).Msg("the chain cannot switch to the proposed version")
+			return 0, false, nil // the next trial reports it
+		}
 		m = chain.UpgradeMessage{Type: chain.InitiateUpgrade, Version: open.Version}
 	} else if e.final.Height() < parent.Height() || !e.cfg.View.Load().MayActivate {
 		// nobody builds on the last old block before it is committed (PROTOCOL U5), and before enough voters have the

@@ -61,16 +61,16 @@ type house[K any] struct {
 
 func newHouse[K any](version string, auctions *chain.Map[K, Auction], key func(uint64) K) house[K] {
 	h := house[K]{version: version, auctions: auctions, key: key}
-	h.Handlers = chain.Handlers{chain.On("open", h.open), chain.On("bid", h.bid), chain.OnTime("close", h.close)}
+	h.Handlers = chain.Handlers{
+		chain.Uses(ids, auctions), chain.On("open", h.open), chain.On("bid", h.bid), chain.OnTime("close", h.close),
+	}
 	return h
 }
 
 func v1() chain.App { return newHouse("auction-1", first, func(id uint64) uint64 { return id }) }
 
 func v2() chain.App {
-	h := newHouse("auction-2", second, func(id uint64) newest { return newest{id} })
-	h.Handlers = append(h.Handlers, second.Migration())
-	return h
+	return newHouse("auction-2", second, func(id uint64) newest { return newest{id} })
 }
 
 func (house[K]) Name() string                                 { return "auction" }

@@ -12,19 +12,17 @@ import (
 // Limiter limits the growth of the chain, so that nobody can fill the disks of the nodes within hours.
 //
 // Accounts are free, so a limit per client or account would have no effect. It is one token bucket for the
-// whole chain: each final block takes its size out, and BytesPerSecond flow in, up to Burst. A leader asks the limiter
-// before it accepts a transaction. When less than half of Burst is left, the largest accepted transaction shrinks with
-// the rest:
+// whole chain: each final block takes out its size, with its write set and its events, and BytesPerSecond flow in, up
+// to Burst. A leader asks the limiter before it accepts a transaction, and again if the execution has written much.
+// When less than half of Burst is left, the largest accepted transaction shrinks with the rest:
 //
-//	left of Burst        100 %   50 %    25 %      5 %      1 %     0.1 %
-//	largest accepted     1 MiB   1 MiB   512 KiB   102 KiB  20 KiB  2 KiB
+//	left of Burst        over 50 %   50 %    25 %      5 %      1 %     0.1 %
+//	largest accepted     any         1 MiB   512 KiB   102 KiB  20 KiB  2 KiB
 //
 // So a client that fills blocks with large transactions does not affect clients that send small ones.
 //
 // In D days the chain grows by at most Burst + D * 86400 * BytesPerSecond, plus the transactions that the leader had
-// accepted when it reached the limit. With the defaults, 8 GiB and 1 MiB/s, 500 GB last for 5 days. A transfer takes
-// about 400 bytes, so the rate allows 2,600 transfers per second, and the burst allows 10,000 per second for 45
-// minutes.
+// accepted when it reached the limit. node/docs/SAFETY.md has what that takes on a disk.
 //
 // The limit is not a rule of the chain: a node never refuses another leader's block because of it. Every node counts
 // all blocks at their own times, so that a new leader continues with the same budget.
@@ -68,12 +66,21 @@ func (l *Limiter) Admits(now time.Time, bytes, waiting int) bool {
 		return true
 	}
 	left := b.TokensAt(now) - float64(waiting)
-	largest := block.MaxPayloadBytes * min(1, 2*left/float64(b.Burst()))
+	largest := left
+	if half := float64(b.Burst()) / 2; left < half {
+		largest = block.MaxPayloadBytes * left / half
+	}
 	if size := float64(bytes); size <= left && size-block.SignatureBytes-4 <= largest {
 		return true
 	}
 	l.refused.Add(1)
 	return false
+}
+
+// Low reports whether the rest is needed for small transactions: the largest accepted one has less than 16 KiB.
+func (l *Limiter) Low(now time.Time) bool {
+	b := l.bucket.Load()
+	return b != nil && b.TokensAt(now) < float64(b.Burst())/128
 }
 
 // Left returns the number of bytes by which the chain may grow at once. It is negative if the chain exceeded the limit.

@@ -1,0 +1,88 @@
+package chain
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// store writes Count values of a size.
+type store struct {
+	Count uint64 `json:"count"`
+	Bytes uint64 `json:"bytes"`
+}
+
+func executeStore(ctx *Context, m store) (err error) {
+	for i := uint64(0); i < m.Count && err == nil; i++ {
+		err = ctx.Set(fmt.Append(nil, ctx.TxHash(), i), make([]byte, m.Bytes))
+	}
+	return err
+}
+
+// The last write of a transaction counts, too.
+func TestWrittenBytesAreBounded(t *testing.T) {
+	l := newTimeline(t, newDiary("a", On("store", executeStore)))
+	l.send(store{9, 1e6})
+	if size := l.state.ResultBytes(); size < 9e6 || size > 9.1e6 {
+		t.Errorf("the result has %d bytes", size)
+	}
+	for _, m := range []any{store{10, 1e6}, store{200, 1e6}, plan{Text: strings.Repeat("x", 8000), Count: 1300}} {
+		if _, results := l.after(0, l.tx(m)); !strings.Contains(fmt.Sprint(results[0].Err), "bytes that it writes") {
+			t.Errorf("%.40v: %+v", m, results[0])
+		}
+	}
+}
+
+// An account is stored as a whole, so a payment to one with many assets writes much. Anybody can cause that, so only
+// many such accounts count towards the limit of a transaction.
+func TestLargeAccountsCountAsWrites(t *testing.T) {
+	const accounts, assets = 12, 6000 // 400 kB each
+	mint := On("mint", func(ctx *Context, m store) (err error) {
+		for n := uint64(0); n < m.Bytes && err == nil; n++ {
+			err = ctx.Mint(newWallet(1+int(m.Count)).pub, fmt.Sprintf("%064d", n), NewAmount(1))
+		}
+		return err
+	})
+	pay := On("pay", func(ctx *Context, f fill) (err error) {
+		for n := f.From; n < f.To && err == nil; n++ {
+			err = ctx.Mint(newWallet(1+int(n)).pub, "gold", NewAmount(1))
+		}
+		return err
+	})
+	l := newTimeline(t, newDiary("a", mint, pay))
+	for n := range uint64(accounts) {
+		l.send(store{n, assets})
+	}
+	for paid, want := range map[uint64]int{10: 10, accounts: accounts + 2*assets*67/bytesPerAccess} {
+		parent := l.state
+		b, _ := l.after(0, l.tx(fill{0, paid}))
+		rec, err := l.leader.Record(parent, b)
+		must(t, err)
+		if used := rec.Usage()[0].Used; used != want {
+			t.Errorf("%d accounts: %d accesses, want %d", paid, used, want)
+		}
+	}
+	l.spec.Growth = room(300_000)
+	if _, results := l.after(0, l.tx(fill{0, 1})); results[0].Outcome != OutcomeRejected {
+		t.Errorf("the limit of growth does not count the account: %+v", results[0])
+	}
+}
+
+// room is a limit of growth with so many bytes left.
+type room int
+
+func (r room) Admits(bytes, held int) bool { return bytes+held <= int(r) }
+
+// A small transaction that writes much is refused like a large one, and leaves nothing behind.
+func TestGrowthCountsWhatATransactionWrites(t *testing.T) {
+	l := newTimeline(t, newDiary("a", On("store", executeStore)))
+	l.spec.Growth = room(1e6)
+	heavy := `{"type":"store","count":6,"bytes":100000}`
+	txs := mustParse(t, l.leader, l.user.messages(0, 0, heavy), l.user.messages(1, 0, heavy),
+		l.user.messages(1, 0, `{"type":"store","count":1,"bytes":1000}`))
+	_, results := l.after(0, txs...)
+	if results[0].Outcome != OutcomeIncluded || results[1].Err == nil || results[1].Err.Kind != ChainLimit ||
+		results[2].Outcome != OutcomeIncluded || l.state.ResultBytes() > 610_000 {
+		t.Errorf("%+v, %d bytes", results, l.state.ResultBytes())
+	}
+}

@@ -1,0 +1,296 @@
+package chain
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math"
+	"reflect"
+	"slices"
+
+	"github.com/baton-ha/baton/node/internal/codec"
+)
+
+// Collection is a [Map] with any types, a [Value] or a [Counter].
+type Collection interface{ declaration() declaredMap }
+
+// Uses returns the Handler that lists the maps of a version. Add it to the App's [Handlers]:
+//
+//	chain.Handlers{chain.Uses(settings, ids, lots), chain.On("buy", buy)}
+//
+// The chain does not switch to a version whose maps do not fit the stored ones, or that does not list a map which has
+// entries (PROTOCOL U13). A [MovedMap] stands for its old Map, too, and listing it starts its migration. [New] returns
+// [ErrBadApp] if two different maps of a version have one name.
+func Uses(maps ...Collection) Handler {
+	h := Handler{dueOnly: true}
+	for _, m := range maps {
+		h.maps = append(h.maps, m.declaration())
+	}
+	return h
+}
+
+// declaredMap is a Map without its types.
+type declaredMap interface {
+	describe() mapDescription
+	// checkEntries decodes the entries from both ends of the Map, and looks each one up in the indexes if these are in
+	// use. It reads about a number of bytes from each end.
+	checkEntries(r Reader, size int, indexesInUse bool) error
+	checkForm(r Reader) (bool, error)
+}
+
+// mapDescription has the parts of a Map's declaration that do not need its types as parameters.
+type mapDescription struct {
+	name  string
+	form  []byte
+	key   keyLayout
+	value reflect.Type
+	// old and migration are nil unless it is a MovedMap.
+	old       declaredMap
+	migration *migration
+}
+
+func (m *Map[K, V]) declaration() declaredMap { return m }
+func (v Value[V]) declaration() declaredMap   { return v.m }
+
+func (m *Map[K, V]) describe() mapDescription {
+	d := mapDescription{name: m.name, form: m.form, key: m.key, value: reflect.TypeFor[V]()}
+	if m.old != nil {
+		d.old = m.old.source()
+		d.migration = m.old.migration()
+	}
+	return d
+}
+
+// versionMap is a map of a version.
+type versionMap struct {
+	declaredMap
+	mapDescription
+	replaced bool // it is the old Map of a MovedMap
+}
+
+func (c *appCode) findMap(name string) *versionMap {
+	if i := slices.IndexFunc(c.maps, func(m *versionMap) bool { return m.name == name }); i >= 0 {
+		return c.maps[i]
+	}
+	return nil
+}
+
+// addMap adds a map of [Uses], after the old Map that it takes over. So their migrations run in that order, too.
+func (c *appCode) addMap(m declaredMap, replaced bool) error {
+	d := m.describe()
+	if known := c.findMap(d.name); known != nil {
+		if known.declaredMap != m {
+			return fmt.Errorf("two maps have the name %s", d.name)
+		}
+		known.replaced = known.replaced || replaced
+		return nil
+	}
+	c.maps = append(c.maps, &versionMap{m, d, replaced})
+	if d.old == nil {
+		return nil
+	}
+	if err := c.addMap(d.old, true); err != nil {
+		return err
+	}
+	c.migrations = append(c.migrations, d.migration)
+	return nil
+}
+
+const (
+	// sampleBytes is how much a trial reads from each end of a map. A trial has to be quick with any number of entries.
+	sampleBytes = 100 * leastEntryBytes
+	// leastEntryBytes is the size that a smaller entry counts as.
+	leastEntryBytes = 1 << 10
+)
+
+// CheckState returns an error unless a version can use the App's part of a state. The error matches [ErrMapChanged] if
+// the version cannot read an entry of a map, or does not find it in an index. It matches [ErrBadSchedule] if the
+// version cannot decode a waiting message. Other errors are [ErrNoCode], a panic of the App, and those of ctx and of
+// the node store. Its time grows with the number of entries.
+func (e *Executor) CheckState(ctx context.Context, s *State, version string) error {
+	return e.checkState(ctx, s, version, math.MaxInt)
+}
+
+// checkState is CheckState for about a number of bytes from each end of each map, and of the waiting messages (PROTOCOL
+// U13).
+func (e *Executor) checkState(ctx context.Context, s *State, version string, size int) error {
+	code, running := e.codeFor(version), e.codeFor(s.AppVersion())
+	if code == nil {
+		return fmt.Errorf("%w: %q", ErrNoCode, version)
+	}
+	return s.view(code.app.Name()).read(ctx, math.MaxInt, func(r Reader) error {
+		if running != nil { // the program of an observer lacks it
+			if err := code.checkDeclarations(r, running); err != nil {
+				return err
+			}
+		}
+		if err := code.checkListed(r); err != nil {
+			return err
+		}
+		for _, m := range code.maps {
+			if _, err := m.checkForm(r); err != nil {
+				return err
+			}
+			// A migration is the cure for a wrong index, so the index of an old Map must not prevent it.
+			if err := m.checkEntries(r, size, !m.replaced); err != nil {
+				return err
+			}
+		}
+		if code == running {
+			return nil // its messages are there already, whatever it makes of them
+		}
+		return code.checkScheduled(ctx, s, running, size)
+	})
+}
+
+// CheckListed returns an error that matches [ErrMapChanged] if a state has entries of a map that a version does not
+// list. It calls no App, and returns nil without the code. The leader calls it on the very state that it switches,
+// because the map may have been empty in the trial.
+func (e *Executor) CheckListed(s *State, version string) error {
+	code := e.codeFor(version)
+	if code == nil {
+		return nil
+	}
+	return code.checkListed(s.View(code.app.Name()))
+}
+
+// checkScheduled decodes waiting messages. running may be nil. A message that the running version cannot decode either
+// must not keep out the version that comes next.
+func (c *appCode) checkScheduled(ctx context.Context, s *State, running *appCode, size int) error {
+	return sample(s.tree.Range, s.tree.RangeBack, []byte(keyScheduledPrefix), size, func(key, value []byte) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		w, err := decodeScheduled(timerOfKey(string(key)), bytes.Clone(value))
+		if err != nil || w.migrates() {
+			return err
+		}
+		_, err = c.decodeScheduled(w.message)
+		if err == nil {
+			return nil
+		}
+		if running != nil {
+			if _, already := running.decodeScheduled(w.message); already != nil {
+				return nil //nolint:nilerr // see above
+			}
+		}
+		return fmt.Errorf("%w: version %s cannot decode %s (%s): keep its OnTime and its struct while such messages "+
+			"wait, or make a new field optional with omitempty", ErrBadSchedule, c.app.CodeVersion(), w, err.Error())
+	})
+}
+
+// checkDeclarations compares the maps with those of the running version. That covers entries which the sample does not
+// have, and those which the running version has yet to write.
+func (c *appCode) checkDeclarations(r Reader, running *appCode) error {
+	if name, before := c.app.Name(), running.app.Name(); name != before {
+		return fmt.Errorf("%w: the application has the name %s, and its state that of %s: keep the name",
+			ErrMapChanged, name, before)
+	}
+	for _, before := range running.maps {
+		m := c.findMap(before.name)
+		if m == nil {
+			continue // checkListed decides
+		}
+		if _, err := before.checkForm(r); err != nil {
+			continue // a hot fix has broken the running version, so only the state counts
+		}
+		if !bytes.Equal(before.form, m.form) {
+			return m.changed("it has %s, not %s", before.form, m.form)
+		}
+		if err := m.key.checkReads(before.key); err != nil {
+			return m.changed("%v", err)
+		}
+		if err := (typePairs{}).checkReads("the value", before.value, m.value); err != nil {
+			return m.changed("%v", err)
+		}
+	}
+	return nil
+}
+
+// checkListed returns an error if the state has entries of a map that the version does not list. They would be lost,
+// for example if the map has only got another name.
+func (c *appCode) checkListed(r Reader) error {
+	var unlisted []string
+	if err := r.Range([]byte(formPrefix), codec.PrefixEnd([]byte(formPrefix)), func(key, _ []byte) bool {
+		if name := string(key[len(formPrefix):]); c.findMap(name) == nil {
+			unlisted = append(unlisted, name)
+		}
+		return true
+	}); err != nil {
+		return err
+	}
+	for _, name := range unlisted {
+		hasEntries := false
+		if err := r.Range(valuePrefix(name), codec.PrefixEnd(valuePrefix(name)), func(_, _ []byte) bool {
+			hasEntries = true
+			return false
+		}); err != nil {
+			return err
+		}
+		if hasEntries {
+			return fmt.Errorf("%w: %s has entries, and version %s does not list it: add it, or the MovedMap that "+
+				"takes it over, to chain.Uses in the Handlers", ErrMapChanged, name, c.app.CodeVersion())
+		}
+	}
+	return nil
+}
+
+func (m *Map[K, V]) checkEntries(r Reader, size int, indexesInUse bool) error {
+	return sample(r.Range, r.RangeBack, m.prefix, size, func(stored, text []byte) error {
+		return m.checkEntry(r, stored, text, indexesInUse)
+	})
+}
+
+// rangeFunc is [Reader.Range] or [Reader.RangeBack].
+type rangeFunc func(from, to []byte, fn func(key, value []byte) bool) error
+
+// sample calls check for the entries with a prefix, for about a number of bytes from each end. It returns the first
+// error.
+func sample(forward, back rangeFunc, prefix []byte, size int, check func(key, value []byte) error) error {
+	for _, walk := range []rangeFunc{forward, back} {
+		var failed error
+		left := size
+		if err := walk(prefix, codec.PrefixEnd(prefix), func(key, value []byte) bool {
+			failed = check(key, value)
+			left -= max(len(value), leastEntryBytes)
+			return failed == nil && left > 0
+		}); err != nil {
+			return err
+		}
+		if failed != nil || left > 0 { // with bytes left, the walk has seen all entries
+			return failed
+		}
+	}
+	return nil
+}
+
+func (m *Map[K, V]) checkEntry(r Reader, stored, text []byte, indexesInUse bool) error {
+	e, err := m.order().entry(r, stored, text)
+	if err != nil || !indexesInUse {
+		return err
+	}
+	for _, index := range m.indexes {
+		_, found, err := r.Get(index.position(e.Key, e.Value))
+		if err != nil {
+			return err
+		}
+		if !found {
+			return m.changed("the function of the index %s gives another key for the entry %v",
+				index.ordering().name, e.Key)
+		}
+	}
+	return nil
+}
+
+func (m *Map[K, V]) changed(format string, args ...any) error {
+	return m.describe().changed(format, args...)
+}
+
+// changed returns an [ErrMapChanged] with the name of the map, the difference and the migration to write.
+func (d mapDescription) changed(format string, args ...any) error {
+	cure := fmt.Sprintf("keep the old declaration, and list chain.MovedMap(%q, old, …) in chain.Uses", d.name+"-2")
+	if len(d.key) == 0 {
+		cure = "keep the old Value, give the new one another name, and fill it in Migrate"
+	}
+	return fmt.Errorf("%w: %s: %s: %s", ErrMapChanged, d.name, fmt.Sprintf(format, args...), cure)
+}

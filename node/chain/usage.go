@@ -1,0 +1,83 @@
+package chain
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+// Usage is how much of one limit a call of the App has used.
+type Usage struct {
+	// Call names the messages of a transaction, a scheduled message or a query.
+	Call string
+	// What names the unit of Used and Limit.
+	What        string
+	Used, Limit int
+}
+
+// String describes the usage for a developer.
+func (u Usage) String() string {
+	return fmt.Sprintf("%s uses %d of %d %s", u.Call, u.Used, u.Limit, u.What)
+}
+
+// Usage returns how much of each limit the transactions have used.
+func (r *Recording) Usage() []Usage { return r.usage }
+
+// callName names a transaction that is about to be executed. It returns "" for those without the usual limits.
+func (ex *execution) callName(tx *Tx) string {
+	if due, ok := tx.messages[0].own.(*dueMessage); ok {
+		w, _ := ex.overlay.scheduled(due.Timer) // an error of the store also ends the execution
+		if w == nil || w.migrates() {
+			return ""
+		}
+		return "the scheduled message " + w.messageType()
+	}
+	if tx.messages[0].ofRole {
+		return ""
+	}
+	return "the message " + tx.Types()
+}
+
+// usage returns the usage of the transaction that was just executed. It has made some accesses and changes.
+func (ex *execution) usage(call string, accesses int, changes map[string][]byte) []Usage {
+	o := ex.overlay
+	var key, value, scheduled int // the largest
+	for k, v := range changes {
+		switch {
+		case strings.HasPrefix(k, appPrefix):
+			key = max(key, len(k))
+			value = max(value, len(v))
+		case strings.HasPrefix(k, keyScheduledPrefix):
+			scheduled = max(scheduled, len(v)-scheduledHeadBytes)
+		}
+	}
+	var request, answer int
+	for _, a := range ex.loads.used {
+		request = max(request, len(a.Request))
+		answer = max(answer, len(a.Data))
+	}
+	return []Usage{
+		{call, "accesses to the state", accesses, o.accessLimit},
+		{call, "bytes of the application's events", o.appEventBytes, maxEventBytes},
+		{call, "bytes of all events", o.eventBytes - o.eventBytesBefore, maxAllEventBytes},
+		{call, "bytes of a key", key, merkle.MaxKeyBytes},
+		{call, "bytes of a value", value, merkle.MaxValueBytes},
+		{call, "bytes of a scheduled message", scheduled, maxWorkBytes},
+		{call, "loads", len(ex.loads.used), MaxLoads},
+		{call, "bytes of a request to load", request, MaxRequestBytes},
+		{call, "bytes of a loaded answer", answer, MaxAnswerBytes},
+	}
+}
+
+// MeasureQuery is [Executor.Query], and also returns how much of each limit the query has used.
+func (e *Executor) MeasureQuery(ctx context.Context, s *State, path string, args url.Values) ([]byte, []Usage, error) {
+	answer, accesses, err := e.query(ctx, s, path, args)
+	call := "the query " + path
+	return answer, []Usage{
+		{call, "accesses to the state", accesses, maxQueryReads},
+		{call, "bytes of an answer", len(answer), maxAnswerBytes},
+	}, err
+}
