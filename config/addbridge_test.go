@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -23,7 +24,9 @@ func bridgeOptions(dir string) BridgeOptions {
 				Name: "eth", ChainID: 7, PayGas: 300_000,
 				Assets: []ledger.Asset{{Asset: "ETH", MinWithdraw: chain.NewAmount(1)}},
 			},
-			Create: func(string, ledger.Sets) (ethsig.Address, uint64, error) { return ethsig.Address{9}, 12, nil },
+			Create: func(ledger.Sets) (evm.Deployment, error) {
+				return evm.Deployment{Contract: ethsig.Address{9}, Block: 12}, nil
+			},
 		},
 	}
 }
@@ -43,10 +46,10 @@ func TestAddBridge(t *testing.T) {
 	opts := bridgeOptions(dir)
 	var sets ledger.Sets
 	contract := ethsig.Address{8}
-	deployment(&opts).Create = func(_ string, s ledger.Sets) (ethsig.Address, uint64, error) {
+	deployment(&opts).Create = func(s ledger.Sets) (evm.Deployment, error) {
 		sets = s
 		contract[0]++
-		return contract, 12, nil
+		return evm.Deployment{Contract: contract, Block: 12}, nil
 	}
 	res, err := baton.AddBridge(opts)
 	if err != nil {
@@ -96,6 +99,7 @@ func TestAddBridge(t *testing.T) {
 	if _, err := baton.AddBridge(opts); err != nil {
 		t.Fatal(err)
 	}
+	before.Terms = sets.Terms // these have the name and the assets
 	if before.Hash() != sets.Hash() {
 		t.Errorf("%+v, before %+v", sets, before)
 	}
@@ -153,9 +157,9 @@ func TestAddBridgeRefuses(t *testing.T) {
 		"no such directory": {func(o *BridgeOptions) { o.Dir = t.TempDir() }, "genesis"},
 	} {
 		opts := bridgeOptions(dir)
-		deployment(&opts).Create = func(string, ledger.Sets) (ethsig.Address, uint64, error) {
+		deployment(&opts).Create = func(ledger.Sets) (evm.Deployment, error) {
 			t.Errorf("%s: a contract was created", name)
-			return ethsig.Address{}, 0, nil
+			return evm.Deployment{}, nil
 		}
 		c.change(&opts)
 		if _, err := baton.AddBridge(opts); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -163,8 +167,8 @@ func TestAddBridgeRefuses(t *testing.T) {
 		}
 	}
 	opts := bridgeOptions(dir)
-	deployment(&opts).Create = func(string, ledger.Sets) (ethsig.Address, uint64, error) {
-		return ethsig.Address{}, 0, errors.New("no gas")
+	deployment(&opts).Create = func(ledger.Sets) (evm.Deployment, error) {
+		return evm.Deployment{}, errors.New("no gas")
 	}
 	if _, err := baton.AddBridge(opts); err == nil || !strings.Contains(err.Error(), "no gas") {
 		t.Errorf("without gas: %v", err)

@@ -82,7 +82,7 @@ func (c *Config) validateBridges(p *settings.Problems) {
 	if c.HasRole(RoleApprover) && !c.executesAll() {
 		p.Add("sync.mode", string(c.Sync.Mode),
 			"block, or from:HEIGHT with a block at or above that height in sync.pin:"+
-				" an approver trusts no state of others, see `bridge pin`")
+				" an approver trusts no state of others, see BRIDGE.md")
 	}
 	seen := map[string]bool{}
 	for i := range c.Bridges {

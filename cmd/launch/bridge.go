@@ -3,17 +3,14 @@ package launch
 import (
 	"context"
 	"fmt"
-	"net"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge"
-	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
@@ -23,21 +20,6 @@ const (
 	BridgeName  = "eth"
 	BridgeAsset = "ETH"
 )
-
-// ServeDevchain runs an external chain in this process until ctx ends, and returns its URL. period is the time between
-// two blocks, 0 for the default.
-func ServeDevchain(ctx context.Context, period time.Duration) (string, error) {
-	c, err := devchain.New(devchain.Config{Period: period})
-	if err != nil {
-		return "", err
-	}
-	l, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(loopback, "0"))
-	if err != nil {
-		return "", err
-	}
-	go func() { _ = c.Serve(ctx, l) }() // only writes to a file can fail
-	return "http://" + l.Addr().String(), nil
-}
 
 // AddBridge deploys a contract, adds its bridge to the files that Init wrote, and sets Roles. The roles run without a
 // supervisor. AddBridge returns the config of payer's client of the contract, and the contract's block.
@@ -63,9 +45,11 @@ func (c *Cluster) AddBridge(
 				Name: BridgeName, ChainID: contract.ChainID, PayGas: 300_000,
 				Assets: []ledger.Asset{{Asset: BridgeAsset, MinWithdraw: chain.NewAmount(1)}},
 			},
-			Create: func(_ string, sets ledger.Sets) (ethsig.Address, uint64, error) {
-				contract.Contract, start, err = deployer.Deploy(ctx, sets)
-				return contract.Contract, start, err
+			Create: func(sets ledger.Sets) (evm.Deployment, error) {
+				d, err := deployer.Deploy(ctx, sets)
+				contract.Contract = d.Contract
+				start = d.Block
+				return d, err
 			},
 		},
 	})

@@ -10,16 +10,12 @@ import (
 
 // Bridges is the answer of GET /v1/bridges.
 type Bridges struct {
-	Height block.Height `json:"height"`
-	// Version counts the rotations of the keys. A contract that has not executed the newest one has a lower version.
-	Version uint64   `json:"version"`
-	Bridges []Bridge `json:"bridges"`
-	// Keys are the present ones, and NewKeys those that wait for the delay.
+	Height  block.Height `json:"height"`
+	Bridges []Bridge     `json:"bridges"`
 	Keys    *BridgeKeys  `json:"keys,omitempty"`
-	NewKeys *PendingKeys `json:"new_keys,omitempty"`
 }
 
-// BridgeKeys are the keys of the three groups, as the file of `bridge rotate` has them.
+// BridgeKeys are the keys of the three groups, as `bridge change --keys` takes them.
 type BridgeKeys struct {
 	Processor string      `json:"processor"`
 	Listeners BridgeGroup `json:"listeners"`
@@ -32,21 +28,15 @@ type BridgeGroup struct {
 	PublicKeys []string `json:"public_keys"`
 }
 
-// PendingKeys are keys that two groups have agreed on. They can be taken back until DueMs, in Unix milliseconds.
-type PendingKeys struct {
-	DueMs int64      `json:"due_ms"`
-	Keys  BridgeKeys `json:"keys"`
-	// Changes describes what else changes with the keys, one sentence each: contracts, assets, limits, the delay.
-	Changes []string `json:"changes,omitempty"`
-}
-
 // Bridge is the state of a bridge to an external chain.
 type Bridge struct {
 	Name     string `json:"name"`
 	ChainID  uint64 `json:"chain_id"`
 	Contract string `json:"contract"`
-	// Version is the version of the contract's keys.
-	Version uint64 `json:"version"`
+	// Version is the version of the contract's keys after the newest executed event. KeysVersion is the one with which
+	// the chain has received its present keys and settings.
+	Version     uint64 `json:"version"`
+	KeysVersion uint64 `json:"keys_version"`
 	// Events is the newest event of the contract that this chain has executed, and History the contract's hash of all
 	// events up to it.
 	Events  uint64     `json:"events"`
@@ -57,8 +47,8 @@ type Bridge struct {
 	Start uint64 `json:"start,omitempty"`
 	// Delay is how many seconds new keys and payments above a limit wait.
 	Delay uint32 `json:"delay,omitempty"`
-	// PausedUntilMs is the end of the chain's newest pause in Unix milliseconds. It may have passed.
-	PausedUntilMs int64 `json:"paused_until_ms,omitempty"`
+	// PayGas is the gas that the receiver of a payment may use.
+	PayGas uint32 `json:"pay_gas"`
 	// Closed is true if the contract refuses deposits.
 	Closed bool `json:"closed,omitempty"`
 	// Open is the number of open withdrawals.
@@ -66,29 +56,12 @@ type Bridge struct {
 	Assets    []BridgeAsset    `json:"assets"`
 	Listeners []BridgeListener `json:"listeners"`
 	Approvers []string         `json:"approvers"`
-	// Disputes has the addresses of the listeners and approvers that see another history in the contract. Stopped is
-	// true while they are a quorum, an asset has a loss, Unordered has an event, or Unconfirmed is true: then the
-	// assets of the bridge do not move.
-	Disputes []string `json:"disputes,omitempty"`
-	Stopped  bool     `json:"stopped,omitempty"`
-	// Unordered has the events of payments that the chain did not order, until a resolution: the newest 256.
-	Unordered []uint64 `json:"unordered,omitempty"`
-	// Resolutions counts the decided votes of `bridge resolve`. Deposits to LossAccount cover a loss.
+	// Stopped is true while an asset has a shortfall, or Unconfirmed is true. Then withdrawals wait.
+	Stopped bool `json:"stopped,omitempty"`
+	// Resolutions counts the decided votes of `bridge resolve`.
 	Resolutions uint64 `json:"resolutions,omitempty"`
-	LossAccount string `json:"loss_account,omitempty"`
 	// Unconfirmed is true until the contract has the keys that have decided the newest one.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
-}
-
-// BridgeCount is the answer of GET /v1/bridges/{name}/count. All of it is of the state after one block.
-type BridgeCount struct {
-	Height    block.Height `json:"height"`
-	BlockHash block.Hash   `json:"block_hash"`
-	// EventsHeight is the newest block with events of this chain.
-	EventsHeight block.Height `json:"events_height"`
-	Bridge       Bridge       `json:"bridge"`
-	// Accounts has the sum of all balances for each asset of the bridge, decimal. It must be the supply.
-	Accounts map[string]string `json:"accounts"`
 }
 
 // BridgeAsset is an asset of a bridge. Amounts are decimal.
@@ -100,8 +73,10 @@ type BridgeAsset struct {
 	Open        string `json:"open"`
 	MinWithdraw string `json:"min_withdraw"`
 	Fee         string `json:"fee"`
-	// Loss is the part of undone credits and unordered payments that nothing has covered yet.
-	Loss string `json:"loss,omitempty"`
+	// Shortfall is how much more Supply and Open are than the contract holds according to the executed events.
+	Shortfall string `json:"shortfall"`
+	// Returned counts the withdrawals that have ended unpaid since the last paid one.
+	Returned uint64 `json:"returned,omitempty"`
 	// Limit is how much the contract pays at once in a period of the delay, "0" for no limit.
 	Limit string `json:"limit,omitempty"`
 }
@@ -143,7 +118,7 @@ const (
 func (s WithdrawalState) Closed() bool { return s == WithdrawalPaid || s == WithdrawalReturned }
 
 // Withdrawal is a withdrawal to the external chain. A closed one has only an id, a state and the
-// external fields.
+// external block.
 type Withdrawal struct {
 	ID        uint64          `json:"id"`
 	State     WithdrawalState `json:"state"`
@@ -154,10 +129,8 @@ type Withdrawal struct {
 	Tx        *block.Hash     `json:"tx,omitempty"`
 	Approvals int             `json:"approvals"`
 	Order     *Order          `json:"order,omitempty"` // of an approved one, if a processor has signed it
-	// ExternalBlock is the block of the external chain in which the contract has ended the withdrawal. ExternalTx is
-	// the transaction; only listeners, approvers and submitters add it, if their provider answers.
+	// ExternalBlock is the block of the external chain in which the contract has ended the withdrawal.
 	ExternalBlock uint64 `json:"external_block,omitempty"`
-	ExternalTx    string `json:"external_tx,omitempty"`
 }
 
 // Order is a call of the bridge's contract. It has all signatures that the contract requires.

@@ -68,7 +68,7 @@ func (h Host) TimeMs() int64 { return h.ctx.timeMs }
 // Tx returns the transaction. It is nil in block 0.
 func (h Host) Tx() *Tx { return h.ctx.tx }
 
-// Transfer is [Context.Transfer] without the checks of modules. event is [EventTransfer] or [EventFee].
+// Transfer is [Context.Transfer] without the limits of an App. event is [EventTransfer] or [EventFee].
 func (h Host) Transfer(event string, from, to PublicKey, asset string, amount Amount) error {
 	return h.ctx.transfer(event, from, to, asset, amount)
 }
@@ -102,10 +102,13 @@ func (h Host) CanReceive(to PublicKey, asset string, amount Amount) (bool, error
 	return err == nil, nil
 }
 
-// HasAsset reports whether an asset exists.
-func (h Host) HasAsset(asset string) (bool, error) {
+// Supply returns the total of an asset in all accounts, and false if the asset does not exist.
+func (h Host) Supply(asset string) (total Amount, exists bool, err error) {
 	cell, err := h.ctx.overlay.supply(asset)
-	return err == nil && cell.value != nil, err
+	if err != nil {
+		return Amount{}, false, err
+	}
+	return decodeSupply(cell.value), cell.value != nil, nil
 }
 
 // Emit adds an event with the JSON of fields. The limits of an App's events do not apply.

@@ -33,8 +33,7 @@ type Module interface {
 	// Params decodes the module's parameters. get returns the value of a key, and false if there is none. The result
 	// is kept until [Host.SetParam], and nobody may modify it. It is nil for a chain without the module.
 	Params(get func(key []byte) ([]byte, bool, error), core CoreParams) (any, error)
-	// CheckTransfer may refuse that the App transfers an asset, and CheckSupply that it mints or burns one.
-	CheckTransfer(h Host, asset string) error
+	// CheckSupply may refuse that the App mints or burns an asset.
 	CheckSupply(h Host, asset string) error
 	// HasRole reports whether an account votes in the module, besides the listeners and approvers. Such an account
 	// cannot change its own keys.
@@ -62,6 +61,7 @@ type ModuleMessage interface {
 // CoreParams are the parameters of the chain that a [Module] reads. The keys are sorted.
 type CoreParams struct {
 	ChainID              string
+	Processor            PublicKey // the key that signs blocks
 	Listeners, Approvers SignerSet
 }
 
@@ -77,10 +77,10 @@ func (c *Context) Call(module string, request any) (answer any, err error) {
 	return answer, err
 }
 
-// checkAsset calls a check of each module, up to the first error.
-func (c *Context) checkAsset(check func(Module, Host, string) error, asset string) error {
+// checkSupply calls [Module.CheckSupply] of each module, up to the first error.
+func (c *Context) checkSupply(asset string) error {
 	for i, m := range c.overlay.modules {
-		if err := check(m.Module, Host{ctx: c, module: i}, asset); err != nil {
+		if err := m.CheckSupply(Host{ctx: c, module: i}, asset); err != nil {
 			return err
 		}
 	}
@@ -133,7 +133,7 @@ func (p *params) module(m Module, get func(key []byte) ([]byte, bool, error)) (a
 	if decoded, ok := p.modules.Load(m.Name()); ok {
 		return decoded, nil
 	}
-	decoded, err := m.Params(get, CoreParams{p.chainID, p.listeners, p.approvers})
+	decoded, err := m.Params(get, CoreParams{p.chainID, p.processor, p.listeners, p.approvers})
 	if err != nil {
 		return nil, err
 	}

@@ -47,5 +47,5 @@
 // # Compatibility
 //
 // 0.1.x keeps all names, and the types in their signatures. The exception are the methods for bridges, which are
-// experimental: Bridges, BridgeCount, Deposit, Statement, Withdrawal and Withdrawals.
+// experimental: Bridges, Withdrawal and Withdrawals.
 package client

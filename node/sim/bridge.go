@@ -91,7 +91,7 @@ func newExternal(n *simulated.Network, dial func(context.Context, string, string
 	ctx, cancel := context.WithCancel(context.Background())
 	server := &http.Server{Handler: c, ReadHeaderTimeout: time.Minute}
 	go func() { _ = server.Serve(l) }() // ends with Close
-	go func() { _ = c.Run(ctx) }()      // only writes to a file can fail
+	go c.Run(ctx)
 	x := &external{chain: c, url: "http://" + l.Addr().String(), dial: dial, seed: seed, ending: make(chan struct{})}
 	x.stop = func() {
 		cancel()
@@ -113,10 +113,13 @@ func newExternal(n *simulated.Network, dial func(context.Context, string, string
 	}
 	defer deployer.Close()
 	b := &ledger.Bridges(g)[0]
-	if b.Contract, b.Start, err = deployer.Deploy(ctx, sets); err != nil {
+	d, err := deployer.Deploy(ctx, sets)
+	if err != nil {
 		return nil, fmt.Errorf("deploy the contract: %w", err)
 	}
-	x.contract = b.Contract
+	b.Contract = d.Contract
+	b.Start = d.Block
+	x.contract = d.Contract
 	return x, nil
 }
 
@@ -157,7 +160,7 @@ func (x *external) withRoles(r *replica.Replica, p *process, i int, cfg *replica
 		return nil, err
 	}
 	if err := bridge.Attach(r, bridge.ServiceConfig{
-		ChainID: chainID, Logger: cfg.Logger, Submitter: new(payer.Address()),
+		Logger: cfg.Logger, Submitter: new(payer.Address()),
 		Listener: walletKey(x.seed, roleListener, i), Approver: walletKey(x.seed, roleApprover, i),
 		Links: []bridge.Link{{
 			Name: bridgeName, External: contract, Poll: externalPeriod, Rank: i, Patience: 5 * time.Second,
@@ -171,7 +174,7 @@ func (x *external) withRoles(r *replica.Replica, p *process, i int, cfg *replica
 // attach gives a processor the key that signs payments.
 func (x *external) attach(n *node.Node, cfg *node.Config) error {
 	return bridge.Attach(n, bridge.ServiceConfig{
-		ChainID: chainID, Logger: cfg.Logger, Processor: walletKey(x.seed, roleProcessor, 0),
+		Logger: cfg.Logger, Processor: walletKey(x.seed, roleProcessor, 0),
 	})
 }
 
@@ -240,13 +243,13 @@ func (c *cluster) checkFunds(parent context.Context, r *Report) *judge.Verdict {
 	var err error
 	if !c.until(recoveryLimit, func() bool {
 		audit, err = bridge.NewAudit(ctx, x.api, bridgeName, x.clients[0])
-		return err == nil && audit.Executed == audit.Events && audit.Assets[0].Open == "0"
+		return err == nil && audit.Executed == audit.Events && x.allClosed(ctx)
 	}) {
 		v.Fail("the two chains do not agree %v after the last transaction: %+v, %v", recoveryLimit, audit, err)
 		return v
 	}
-	if a := audit.Assets[0]; !audit.Backed || a.Held != a.Supply {
-		v.Fail("the contract holds %s, and all accounts %s", a.Held, a.Supply)
+	if a := audit.Assets[0]; a.Held != a.Owed {
+		v.Fail("the contract holds %s, and all accounts %s", a.Held, a.Owed)
 	}
 	for _, u := range x.users {
 		problems, err := u.Check(ctx)
@@ -260,6 +263,12 @@ func (c *cluster) checkFunds(parent context.Context, r *Report) *judge.Verdict {
 		r.Withdrawals += u.Withdrawals
 	}
 	return v.Describe("%d deposits, %d withdrawals", r.Deposits, r.Withdrawals)
+}
+
+// allClosed reports whether the chain has no open withdrawal.
+func (x *external) allClosed(ctx context.Context) bool {
+	open, err := x.api.Withdrawals(ctx, bridgeName, api.WithdrawalQuery{Limit: 1})
+	return err == nil && len(open.Withdrawals) == 0
 }
 
 // confirmUpgrade has the listeners and approvers confirm a proposed version until the chain has enough of them.

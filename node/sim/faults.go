@@ -126,7 +126,7 @@ var faultKinds = []faultKind{
 // bridgeKinds are the kinds that only runs with a bridge have.
 var bridgeKinds = []faultKind{
 	{"reorganized", []int{10}, 0, 0, func(c *cluster, f *Fault, _, _ *machine) {
-		_ = c.external.chain.Reorg(1+uint64(f.Force*externalFinal), false) // it has no file
+		c.external.chain.Reorg(1+uint64(f.Force*externalFinal), false)
 	}},
 	{"no-provider", []int{10}, time.Second, 10 * time.Second, func(c *cluster, f *Fault, _, _ *machine) {
 		m := c.replicas[f.ID%len(c.replicas)]

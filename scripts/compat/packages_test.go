@@ -22,7 +22,7 @@ var free = regexp.MustCompile(`^(` + strings.Join([]string{
 	// The bridge.
 	`node/api\.ReasonBridge`,
 	`node/chain\.(Context\.Call|Genesis\.Modules|Processor\.Bridge|PublicKey\.EVMAddress)`,
-	`node/client\.Client\.(Bridges|BridgeCount|Deposit|Statement|Withdrawals?)`,
+	`node/client\.Client\.(Bridges|Withdrawals?)`,
 	// A program only lists a module, and package command calls its methods.
 	`cmd/cli/\w+\.Module\.\w+`,
 	// Members that only baton itself uses.

@@ -179,6 +179,9 @@ func TestGuide(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(file), ".txt")
 		t.Run(name, func(t *testing.T) {
 			home := map[string]string{"baton.deb": deb}
+			if name == "bridge" {
+				home["evmnode"] = build(t, `CGO_ENABLED=0 go -C node/modules/bridge/evmtest build -o "$OUT" ./evmnode`)
+			}
 			if name == "validator" {
 				home = map[string]string{
 					"baton-validator.deb": build(t, `NAME=baton-validator scripts/deb/build.sh "$OUT"`),

@@ -4,19 +4,13 @@ groups:
   - name: baton-bridge
     rules:
       # Funds may be at risk: somebody has to look now.
-      - alert: BatonBridgeUnorderedPayment
-        expr: max by (job, bridge) (baton_bridge_unordered_payments) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "The contract of {{ $labels.bridge }} has made a payment that the chain did not order"
-          description: "Run `baton bridge direct pause` and `baton bridge direct stop`: BRIDGE.md, Stop a theft."
       - alert: BatonBridgeShortfall
         expr: min by (job, bridge, asset) (baton_bridge_surplus) < 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "The contract of {{ $labels.bridge }} holds less than it owes"
-          description: "`baton bridge audit` names the loss. After a theft, run `baton bridge direct pause`."
+          description: "Unless the cause is known, run `baton bridge direct pause` now: BRIDGE.md, Stop a theft."
       - alert: BatonBridgeResolved
         expr: max by (job, bridge) (changes(baton_bridge_resolutions[6h])) > 0
         labels: {severity: critical}
@@ -24,32 +18,18 @@ groups:
           summary: "The groups have decided a resolution of {{ $labels.bridge }}"
           description: "Unless it is yours, keys are stolen: run `baton bridge direct pause`."
       - alert: BatonBridgePaymentHeld
-        expr: max by (job, bridge) (baton_bridge_held_seconds) > 0
+        expr: max by (job, bridge, due) (baton_bridge_held_seconds) > 0
         labels: {severity: critical}
         annotations:
           summary: "A payment above a limit waits in the contract of {{ $labels.bridge }}"
           description: >-
-            `baton bridge waiting` lists it. If it is a theft, run `baton bridge stop` and `baton bridge pause`.
+            `baton bridge waiting` lists it. If it is a theft, run `baton bridge direct pause` and `direct stop`.
       - alert: BatonBridgeNewKeys
-        expr: max by (job, bridge) (baton_bridge_new_keys_seconds) > 0
+        expr: max by (job, bridge, due) (baton_bridge_new_keys_seconds) > 0
         labels: {severity: critical}
         annotations:
           summary: "New keys or a change wait for the bridge {{ $labels.bridge }}"
-          description: "Check them with `baton bridge status` and `waiting`. Two groups can take them back in the delay."
-      - alert: BatonBridgeForeignOrder
-        expr: max by (job, bridge) (baton_bridge_foreign_orders) > 0
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "An order that the chain does not have waits in the contract of {{ $labels.bridge }}"
-          description: "Unless it is from `baton bridge direct`, keys are stolen. `baton bridge waiting` lists it."
-      - alert: BatonBridgeKeysDiffer
-        expr: max by (job, bridge) (baton_bridge_keys_differ) == 1
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "The contract of {{ $labels.bridge }} has a version of the keys that the chain does not have"
-          description: "Payments or the next rotation fail. BRIDGE.md has the steps, under Repair keys that differ."
+          description: "Check them with `baton bridge waiting`. Unless they are yours, run `baton bridge direct pause`."
       - alert: BatonBridgeDiverged
         expr: baton_bridge_diverged == 1
         for: 1m
@@ -61,8 +41,8 @@ groups:
         expr: max by (job, bridge) (baton_bridge_stopped) == 1
         labels: {severity: critical}
         annotations:
-          summary: "The assets of {{ $labels.bridge }} do not move"
-          description: "`baton bridge status` shows why: BRIDGE.md, End the stop of a bridge."
+          summary: "The bridge {{ $labels.bridge }} pays nothing"
+          description: "`baton bridge status` shows why: BRIDGE.md, Resolve a divergence or a shortfall."
       - alert: BatonBridgeListenerOutvoted
         expr: max by (job, bridge, listener) (changes(baton_bridge_listener_outvoted[6h])) > 0
         labels: {severity: critical}
@@ -78,7 +58,7 @@ groups:
         annotations:
           summary: "The contract of {{ $labels.bridge }} is paused"
           description: >-
-            The pause ends by itself, so remove its cause soon. Two groups can end it with `baton bridge resume`.
+            The pause ends by itself, so remove its cause soon: BRIDGE.md, Stop a theft.
       - alert: BatonBridgeVoteWithoutQuorum
         expr: >-
           max by (job, bridge, listener) (baton_bridge_listener_ahead) > 0
@@ -99,7 +79,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Final events of {{ $labels.bridge }} are not executed"
-          description: "Too few listeners work. `baton bridge status` shows how far each one is."
+          description: "Too few listeners work, or the chain lacks a change. See `baton bridge status`."
       - alert: BatonBridgeWithdrawalsWait
         expr: >-
           max by (job, bridge) (baton_bridge_oldest_seconds) > 3600
@@ -109,7 +89,13 @@ groups:
         annotations:
           summary: "A withdrawal of {{ $labels.bridge }} has been open for more than an hour"
           description: >-
-            If `baton bridge show` calls it open, check the approvers. If it is approved, check the submitters.
+            If the status page calls it open, check the approvers. If it is approved, check the submitters.
+      - alert: BatonBridgeWithdrawalsReturn
+        expr: max by (job, bridge, asset) (baton_bridge_returned_in_a_row) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "The withdrawals of {{ $labels.asset }} keep returning"
+          description: "Its transfer may need more gas than pay_gas: BRIDGE.md, Change keys or settings."
       - alert: BatonBridgeRoleFails
         expr: increase(baton_bridge_rpc_errors_total[5m]) > 0
         for: 15m

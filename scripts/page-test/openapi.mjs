@@ -93,7 +93,7 @@ export async function checkOpenAPI(node, sender) {
     asset: 'gold',
     path: 'offers?asset=gold',
   };
-  const mayRefuse = /bridges\/{name}|statement|^\/leader$/;
+  const mayRefuse = /bridges\/{name}|^\/leader$/;
   for (const [path, { get }] of Object.entries(document.paths)) {
     if (!get?.responses[200].content['application/json']) continue;
     const given = get.parameters.filter((p) => p.in === 'query' && (p.required || ['proof', 'q'].includes(p.name)));

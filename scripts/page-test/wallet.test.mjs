@@ -27,12 +27,7 @@ test('a wallet deposits, pays and withdraws, and the status page shows it', { ti
   const errors = [];
   context.on('weberror', (e) => errors.push(e.error()));
   const tab = await context.newPage();
-  let deposit;
-  await tab.exposeFunction('askWallet', async (call) => {
-    const answer = await wallet.request(call);
-    if (call.method === 'eth_sendTransaction') deposit = answer;
-    return answer;
-  });
+  await tab.exposeFunction('askWallet', (call) => wallet.request(call));
   await tab.addInitScript('window.ethereum = { request: (call) => askWallet(call) }');
   await tab.goto(/http:\S+as=ann/.exec(printed)[0]);
 
@@ -52,16 +47,13 @@ test('a wallet deposits, pays and withdraws, and the status page shows it', { ti
   const before = await held();
   await click('Withdraw', '400', 'Your wallet has 300 wei', 'Withdraw: paid by transaction');
   assert.equal((await held()) - before, 400n);
-  const payment = /0x\w+/.exec(await tab.getByText('Withdraw: paid').textContent())[0];
   await tab.screenshot({ path: path.join(top, 'page-shots/wallet.png'), fullPage: true });
 
   const listener = JSON.parse(await readFile(path.join(keyFile, '../listener1/config.json'), 'utf8'));
   await tab.goto(`http://${listener.api.listen}/`);
   await tab.getByText('600 in accounts').waitFor();
-  for (const [wanted, text] of [['1', payment], [deposit, 'credited']]) {
-    await tab.getByLabel('Deposit or withdrawal').fill(wanted);
-    await click('Follow', '', text);
-  }
+  await tab.getByPlaceholder('number', { exact: true }).fill('1');
+  await click('Follow', '', 'paid in external block');
   await tab.screenshot({ path: path.join(top, 'page-shots/bridge.png'), fullPage: true });
   await tab.locator('#query').fill(payee);
   await tab.keyboard.press('Enter');

@@ -3,377 +3,250 @@ package bridge
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"math"
 	"os"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/cmd/cli/command"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
-	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
-	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
-	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
-// setsFile is the file of --sets and --changed. Only one with a change has the fields after the keys.
-type setsFile struct {
-	Processor chain.PublicKey `json:"processor"`
-	Listeners chain.SignerSet `json:"listeners"`
-	Approvers chain.SignerSet `json:"approvers"`
+// none is the value of --limit and --fee for an asset without one.
+const none = "none"
 
-	Version uint64        `json:"version,omitempty"`
-	Change  ledger.Change `json:"change,omitzero"`
-	// DeployedBy is the external transaction that has created the contract of the change.
-	DeployedBy block.Hash `json:"deployed_by,omitzero"`
+// ether is the name of the external chain's own asset on the command line.
+const ether = "native"
+
+// bridgeFlags are the settings of a bridge, for `bridge deploy` and `bridge change`.
+type bridgeFlags struct {
+	assets                  []string
+	withdraws, fees, limits map[string]string
+	delay                   time.Duration
+	payGas                  uint32
 }
 
-func readSetsFile(flag, path string) (*setsFile, error) {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", flag, err)
-	}
-	var f setsFile
-	if err := strictjson.Decode(data, &f); err != nil {
-		return nil, fmt.Errorf("%s %s: %w", flag, path, err)
-	}
-	return &f, nil
+func (f *bridgeFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringArrayVar(&f.assets, "asset", nil,
+		"NAME=native for Ether, or NAME=0xADDRESS for an ERC-20 token; may be repeated")
+	flags.StringToStringVar(&f.withdraws, "min-withdraw", nil,
+		"NAME=AMOUNT: smallest withdrawal; the submitters pay gas for each (required for a new asset)")
+	flags.StringToStringVar(&f.fees, "fee", nil,
+		"NAME=AMOUNT: fee of a withdrawal, which pays for its gas, or "+none+" (required for a new asset)")
+	flags.StringToStringVar(&f.limits, "limit", nil,
+		"NAME=AMOUNT: how much is paid at once in a period, or "+none+" (required for a new asset)")
+	flags.DurationVar(&f.delay, "delay", 24*time.Hour,
+		"how long new keys and payments above a limit wait, and the period of the limits")
+	flags.Uint32Var(&f.payGas, "pay-gas", 300_000, "gas that the receiver of a payment, or a token's transfer, may use")
 }
 
-func (f *setsFile) message() *ledger.RotateMessage {
-	m := &ledger.RotateMessage{
-		Version: f.Version, Processor: f.Processor, Listeners: f.Listeners, Approvers: f.Approvers,
+// apply changes a bridge. Only a new one, which has no assets yet, gets the defaults of the flags.
+func (f *bridgeFlags) apply(cmd *cobra.Command, b *ledger.Config) error {
+	old := len(b.Assets)
+	if old == 0 || cmd.Flags().Changed("pay-gas") {
+		b.PayGas = f.payGas
 	}
-	if !reflect.ValueOf(f.Change).IsZero() {
-		m.Change = &f.Change
+	if f.delay < 0 || f.delay%time.Second != 0 || f.delay.Seconds() > math.MaxUint32 {
+		return fmt.Errorf("--delay is %v: want whole seconds, up to 30 days", f.delay)
 	}
-	return m
-}
-
-const changedFlag = "changed"
-
-// withChanged gives the commands of a group the flag that bridgeGenesis reads.
-func withChanged(group *cobra.Command) *cobra.Command {
-	group.PersistentFlags().StringArray(changedFlag, nil,
-		"file of bridge change that has taken effect since --genesis; repeat it, the oldest first")
-	return group
-}
-
-// bridgeGenesis returns a genesis file with the bridges after the files of --changed. A key signs for the contracts and
-// limits of these files, and never for those that a node reports.
-func bridgeGenesis(cmd *cobra.Command, path string) (*chain.Genesis, error) {
-	g, err := loadGenesis(path)
-	if err != nil {
-		return nil, fmt.Errorf("--genesis: %w", err)
+	if old == 0 || cmd.Flags().Changed("delay") {
+		b.Delay = uint32(f.delay / time.Second)
 	}
-	paths, _ := cmd.Flags().GetStringArray(changedFlag) // none for a command without the flag
-	for _, path := range paths {
-		f, err := readSetsFile("--changed", path)
-		if err != nil {
-			return nil, err
+	for _, text := range f.assets {
+		name, token, ok := strings.Cut(text, "=")
+		a := ledger.Asset{Asset: name}
+		if !ok || token != ether && a.Token.UnmarshalText([]byte(token)) != nil {
+			return fmt.Errorf("--asset is %q: want NAME=%s or NAME=0xADDRESS", text, ether)
 		}
-		if err := f.message().CheckChange(ledger.Bridges(g)); err != nil {
-			return nil, fmt.Errorf("--changed %s: %w", path, err)
-		}
-		ledger.SetBridges(g, f.message().Bridges(ledger.Bridges(g))...)
+		b.Assets = append(b.Assets, a)
 	}
-	return g, nil
+	return cmp.Or(
+		setAmounts(b.Assets, old, "--min-withdraw", f.withdraws, "choose one that is worth the gas",
+			func(a *ledger.Asset) *chain.Amount { return &a.MinWithdraw }),
+		setAmounts(b.Assets, old, "--fee", f.fees, "with "+none+", anybody can use up the submitters' Ether",
+			func(a *ledger.Asset) *chain.Amount { return &a.Fee }),
+		setAmounts(b.Assets, old, "--limit", f.limits, "with "+none+", stolen keys can take all of it at once",
+			func(a *ledger.Asset) *chain.Amount { return &a.Limit }),
+	)
 }
 
-// ownBridge is bridgeGenesis, and returns one of its bridges too. The name may be empty if there is only one.
-func ownBridge(cmd *cobra.Command, path, name string) (*chain.Genesis, *ledger.Config, error) {
-	g, err := bridgeGenesis(cmd, path)
-	switch {
-	case err != nil:
-		return nil, nil, err
-	case name == "" && len(ledger.Bridges(g)) == 1:
-		return g, &ledger.Bridges(g)[0], nil
-	case name == "":
-		return nil, nil, fmt.Errorf("--name is missing: %s has %d bridges", path, len(ledger.Bridges(g)))
-	case ledger.Bridges(g).Bridge(name) == nil:
-		return nil, nil, fmt.Errorf("%s has no bridge %q: an added one needs --changed", path, name)
-	}
-	return g, ledger.Bridges(g).Bridge(name), nil
-}
-
-const notInGenesis = "and --genesis does not have it: nothing was sent. After a change of the bridge, add --changed"
-
-// confirmContract returns an error if a node reports another contract than the operator's files have. It is enough for
-// a vote to pause, which must not fail for a file of --changed that has only a limit.
-func confirmContract(own *ledger.Config, b *api.Bridge) error {
-	if own.ChainID != b.ChainID || own.Contract.String() != b.Contract {
-		return fmt.Errorf("the node reports contract %q on chain %d, %s", b.Contract, b.ChainID, notInGenesis)
-	}
-	return nil
-}
-
-// confirmToken is confirmContract for a deposit: it also compares the token of an asset.
-func confirmToken(cmd *cobra.Command, path string, b *api.Bridge, asset string, token ethsig.Address) error {
-	_, own, err := ownBridge(cmd, path, b.Name)
-	if err != nil {
-		return err
-	}
-	same := func(a ledger.Asset) bool { return a.Asset == asset && a.Token == token }
-	if !slices.ContainsFunc(own.Assets, same) {
-		return fmt.Errorf("the node reports token %s for %s, %s", token, asset, notInGenesis)
-	}
-	return confirmContract(own, b)
-}
-
-// confirmBridges is confirmContract for a vote for keys: it compares the contract of each bridge, and its
-// tokens, limits and delay. The chain would reject a vote that is made from outdated files.
-func confirmBridges(g *chain.Genesis, all *api.Bridges) error {
-	for _, b := range all.Bridges {
-		own := ledger.Bridges(g).Bridge(b.Name)
-		if own == nil || own.Delay != b.Delay || own.Closed != b.Closed ||
-			!slices.EqualFunc(own.Assets, b.Assets, func(a ledger.Asset, reported api.BridgeAsset) bool {
-				return a.Token.String() == reported.Token && a.Limit.String() == reported.Limit
-			}) {
-			return fmt.Errorf("the node reports a token or a setting of bridge %q, %s", b.Name, notInGenesis)
-		}
-		if err := confirmContract(own, &b); err != nil {
-			return err
+// setAmounts sets a field of the assets that a flag names. The flag must name all but the first old ones.
+func setAmounts(assets []ledger.Asset, old int, flag string, amounts map[string]string, advice string,
+	field func(*ledger.Asset) *chain.Amount,
+) error {
+	for _, a := range assets[old:] {
+		if amounts[a.Asset] == "" {
+			return fmt.Errorf("%s has no amount for %s: %s", flag, a.Asset, advice)
 		}
 	}
-	return nil
-}
-
-func addCode(cmd *cobra.Command, path *string) {
-	cmd.Flags().StringVar(path, "code", "",
-		"Bridge.json of make contract, if the new contract has other code than this program")
-}
-
-// newContract describes the contract that a change needs.
-type newContract struct {
-	bridge ledger.Config // with the new contract
-	origin contract.Origin
-	sets   ledger.Sets
-}
-
-// newContractOf returns nil if the message needs no contract. code is the flag --code.
-func newContractOf(g *chain.Genesis, m *ledger.RotateMessage, code string) (*newContract, error) {
-	if err := m.CheckChange(ledger.Bridges(g)); err != nil {
-		return nil, fmt.Errorf("the change: %w", err)
-	}
-	if m.Change == nil || m.Change.New.Name == "" {
-		return nil, nil
-	}
-	n := newContract{bridge: m.Change.New, origin: contract.Origin{Version: m.Version}}
-	n.sets = m.Call(&n.bridge).Sets
-	if code != "" {
-		data, err := os.ReadFile(code)
-		if err == nil {
-			n.origin.Code, err = contract.ParseArtifact(data)
+	for _, name := range slices.Sorted(maps.Keys(amounts)) {
+		i := slices.IndexFunc(assets, func(a ledger.Asset) bool { return a.Asset == name })
+		if i < 0 {
+			return fmt.Errorf("%s: there is no asset %s", flag, name)
 		}
-		if err != nil {
-			return nil, fmt.Errorf("--code: %w", err)
+		var amount chain.Amount
+		if text := amounts[name]; text != none && (amount.UnmarshalText([]byte(text)) != nil || amount.IsZero()) {
+			return fmt.Errorf("%s of %s is %q: want a whole number above 0, or %s", flag, name, text, none)
 		}
-	}
-	return &n, nil
-}
-
-// verify returns an error unless the file is for the next version of the keys, and its contract is what it claims.
-func (f *setsFile) verify(ctx context.Context, g *chain.Genesis, next uint64, rpc []string, code string) error {
-	if (f.message().Change != nil || f.Version != 0) && f.Version != next {
-		return fmt.Errorf("--sets is for version %d of the keys, and the node reports %d as the next one: "+
-			"write the file again", f.Version, next)
-	}
-	n, err := newContractOf(g, f.message(), code)
-	if err != nil || n == nil {
-		return err
-	}
-	if len(rpc) == 0 {
-		return errors.New("--rpc is missing: the new contract has to be verified")
-	}
-	c, err := evm.New(evm.Config{URLs: rpc, ChainID: n.bridge.ChainID, Chain: g.ChainID, Contract: n.bridge.Contract})
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	at, err := c.CheckDeployment(ctx, n.bridge.Contract, ethwire.Hash(f.DeployedBy), n.origin, n.sets)
-	if err == nil && at != f.Change.New.Start {
-		err = fmt.Errorf("it is in block %d, and start is %d", at, f.Change.New.Start)
-	}
-	if err != nil {
-		return fmt.Errorf("the new contract: %w", err)
+		*field(&assets[i]) = amount
 	}
 	return nil
 }
 
 // changeFlags are those of `bridge change`.
 type changeFlags struct {
-	api                                 command.APIFlags
-	genesis, sets, out, name, key, code string
-	rpc, assets                         []string
-	withdraws, fees                     map[string]string
-	limits                              limitFlags
-	deposits                            string
-	newKeys                             bool
+	present                          settingsFlags
+	bridge                           bridgeFlags
+	name, keys, deposits, payer, out string
+	rpc                              []string
+	timeout                          time.Duration
 }
 
 func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 	var c changeFlags
 	cmd := &cobra.Command{
-		Use: "change --api URL --genesis FILE --sets FILE --name NAME --out FILE [--asset NAME=0xTOKEN ...] " +
-			"[--limit NAME=AMOUNT] [--delay DURATION] [--deposits closed] [--rpc URL --key FILE]",
-		Short: "Prepare a further token or bridge, other limits, or the end of deposits", Args: cobra.NoArgs,
-		Long: "change writes a file for which two of three groups then vote with `bridge rotate`. --asset adds\n" +
-			"tokens to the bridge --name. If there is none of this name, it adds a bridge, with the fee account\n" +
-			"and the gas of the first one. --limit changes a limit, and --delay the delay of all bridges.\n" +
-			"--deposits closed lets a bridge refuse deposits, while its withdrawals go on.\n\n" +
-			"A further bridge needs a contract, for which --key pays. --sets has the keys after the change,\n" +
-			"as for `bridge rotate`. Other keys than the present ones need --new-keys.",
+		Use:   "change --genesis FILE [--changed FILE] --rpc URL --out FILE [--keys FILE] [--name NAME] [SETTINGS]",
+		Short: "Prepare other keys or settings, or a further token or bridge", Args: cobra.NoArgs,
+		Long: "change writes a file with all keys and settings, for `bridge rotate`. It needs no node. --keys\n" +
+			"replaces the keys of all bridges. Its file is like \"keys\" in `bridge status --json`:\n\n" +
+			`  {"processor":"<64 hex>","listeners":{"quorum":2,"public_keys":["<64 hex>",...]},"approvers":{...}}` +
+			"\n\nThe other settings are those of the bridge --name. If there is none of this name, change adds\n" +
+			"it, and --payer pays for its contract. Without any setting, the file takes back keys that wait.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if _, err := os.Stat(c.out); err == nil { // before a contract is paid for
 				return fmt.Errorf("--out: %s exists, and may be needed for --changed: choose another file", c.out)
 			}
 			f, err := c.prepare(cmd, p)
-			if err != nil {
-				return err
-			}
-			text, err := json.MarshalIndent(f, "", "  ")
 			if err == nil {
-				err = os.WriteFile(c.out, append(text, '\n'), 0o600)
+				err = f.write(c.out)
 			}
 			if err != nil {
 				return err
 			}
-			return output.Text(cmd, "%s has the change: read it, and vote with `bridge rotate --sets %[1]s`\n  %s\n",
-				c.out,
-				strings.Join(f.Change.Describe(), "\n  "))
+			return output.Text(cmd, "%s has the change: read it, and sign it with `bridge rotate --sets %[1]s`\n%s",
+				c.out, quorumWarning(&f.Keys.Approvers))
 		},
 	}
-	c.api.Add(cmd, p, true, 5*time.Minute)
-	f := cmd.Flags()
-	flagset.RequireString(cmd, &c.genesis, "genesis", "genesis.json of the chain (required)")
-	flagset.RequireString(cmd, &c.sets, "sets", "file with the keys (required)")
+	c.present.add(cmd)
+	c.bridge.add(cmd)
+	addRPC(cmd, &c.rpc)
 	flagset.RequireString(cmd, &c.out, "out", "file to write (required)")
-	flagset.RequireString(cmd, &c.name, "name", "name of the bridge (required)")
-	f.StringArrayVar(&c.assets, "asset", nil, "NAME=native or NAME=0xADDRESS: an asset to add; may be repeated")
-	f.StringToStringVar(&c.withdraws, "min-withdraw", nil, "NAME=AMOUNT: smallest withdrawal of each --asset")
-	f.StringToStringVar(&c.fees, "fee", nil, feeUsage)
-	c.limits.add(cmd, 0)
-	addCode(cmd, &c.code)
+	f := cmd.Flags()
+	f.StringVar(&c.keys, "keys", "", "file with the new keys of the three groups")
+	f.StringVar(&c.name, "name", "", "name of the bridge (default: the only one)")
 	f.StringVar(&c.deposits, "deposits", "", "closed or open: whether the contract takes deposits")
-	f.BoolVar(&c.newKeys, "new-keys", false, "also replace the present keys by those of --sets")
-	f.StringSliceVar(&c.rpc, "rpc", nil, "URL of one or more nodes of the external chain")
-	f.StringVar(&c.key, "key", "", "key file of type secp256k1 that pays for a contract")
+	f.StringVar(&c.payer, "payer", "", "key file of the external account that pays for a new contract")
+	addTimeout(cmd, &c.timeout)
+	for _, name := range []string{"delay", "pay-gas"} {
+		f.Lookup(name).Usage += "; the default is only for a new bridge"
+	}
 	return cmd
 }
 
-// change returns the change of the flags. A contract that it needs has a placeholder as its address.
-func (c *changeFlags) change(ctx context.Context, g *chain.Genesis) (*ledger.Change, error) {
-	if len(ledger.Bridges(g)) == 0 {
-		return nil, errNoBridges
-	}
-	b := ledger.Bridges(g)[0]
-	var err error
-	if b.Assets, err = parseAssets(c.assets, c.withdraws, c.fees); err != nil {
+// prepare returns the file, after it has deployed the contract of a new bridge.
+func (c *changeFlags) prepare(cmd *cobra.Command, p *command.Program) (*setsFile, error) {
+	ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
+	defer cancel()
+	g, old, err := c.present.read()
+	if err != nil {
 		return nil, err
 	}
-	var change ledger.Change
-	if change.Delay, err = c.limits.seconds(); err != nil {
-		return nil, err
+	for i := range old.Bridges {
+		if err := c.checkPresent(ctx, g, old, i); err != nil {
+			return nil, fmt.Errorf("bridge %s: %w", old.Bridges[i].Name, err)
+		}
 	}
-	if ledger.Bridges(g).Bridge(c.name) != nil {
-		change.Assets = b.Assets
-		if change.Limits, err = c.limits.apply(b.Assets); err != nil {
+	f := &setsFile{Keys: old.Keys, Bridges: ledger.Module(old.Bridges).Clone().(ledger.Module)}
+	if c.keys != "" {
+		f.Keys = groupKeys{}
+		if err := readJSON("--keys", c.keys, &f.Keys); err != nil {
 			return nil, err
 		}
-		change.Deposits = c.deposits
-		if c.deposits != "" || len(change.Assets)+len(change.Limits) > 0 {
-			change.Bridge = c.name
-		}
-		return &change, nil
 	}
-	if c.deposits != "" {
-		return nil, fmt.Errorf("--deposits: there is no bridge %q; an added one needs --changed", c.name)
-	}
-	c.limits.delay = time.Duration(cmp.Or(change.Delay, b.Delay)) * time.Second
-	if err := c.limits.applyToNew(&b); err != nil {
+	if err := c.applySettings(ctx, cmd, f); err != nil {
 		return nil, err
 	}
-	b.Name = c.name
-	b.Contract = ethsig.Address{19: 1}
-	b.Closed = false
-	if b.ChainID, err = evm.ChainID(ctx, c.rpc); err != nil {
-		return nil, fmt.Errorf("--rpc: %w", err)
-	}
-	change.New = b
-	return &change, nil
-}
-
-// prepare returns the file, after it has deployed the contract that the change needs.
-func (c *changeFlags) prepare(cmd *cobra.Command, p *command.Program) (*setsFile, error) {
-	g, err := bridgeGenesis(cmd, c.genesis)
-	if err != nil {
-		return nil, err
-	}
-	f, err := readSetsFile("--sets", c.sets)
-	if err != nil {
-		return nil, err
-	}
-	ctx, api, done, err := c.api.Open(cmd.Context())
-	if err != nil {
-		return nil, err
-	}
-	defer done()
-	now, err := api.Bridges(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := confirmBridges(g, &now); err != nil {
-		return nil, err
-	}
-	keys := bridge.KeysOf(f.Processor, f.Listeners, f.Approvers)
-	if !c.newKeys && !reflect.DeepEqual(&keys, now.Keys) {
-		return nil, fmt.Errorf("--sets %s does not have the present keys: add --new-keys to replace them", c.sets)
-	}
-	f.Version = now.Version + 1
-	if cmd.Flags().Changed("delay") && c.limits.delay == 0 {
-		return nil, errors.New("--delay is 0: a delay can be changed, but not removed")
-	}
-	f.DeployedBy = block.Hash{}
-	change, err := c.change(ctx, g)
-	if err != nil {
-		return nil, err
-	}
-	f.Change = *change
-	n, err := newContractOf(g, f.message(), c.code)
-	if err != nil || n == nil {
+	f.Calls = make([]ledger.RotateCall, len(f.Bridges))
+	if err := f.message().Check(old.Bridges); err != nil || len(f.Bridges) == len(old.Bridges) {
 		return f, err
 	}
-	if c.key == "" || len(c.rpc) == 0 {
-		return nil, errors.New("--key and --rpc are needed to deploy the contract")
-	}
-	payer, err := p.LoadWalletKey(c.key)
+	return f, c.deploy(ctx, p, g, f)
+}
+
+// checkPresent compares the operator's files with a contract. From outdated ones, a change would undo later changes.
+func (c *changeFlags) checkPresent(ctx context.Context, g *chain.Genesis, f *setsFile, i int) error {
+	external, err := evm.New(contractConfig(c.rpc, g, &f.Bridges[i], nil))
 	if err != nil {
-		return nil, err
-	}
-	external, err := evm.New(evm.Config{URLs: c.rpc, ChainID: n.bridge.ChainID, Chain: g.ChainID, Key: payer})
-	if err != nil {
-		return nil, err
+		return err
 	}
 	defer external.Close()
-	d, err := external.DeployFrom(ctx, n.origin, n.sets)
+	keys, err := external.Keys(ctx)
+	if err == nil && keys.Hash != f.hash(i) {
+		return errors.New("the contract has other keys or settings: name the file that it has installed with --changed")
+	}
+	return err
+}
+
+// applySettings changes or adds the bridge --name. A new one has a placeholder as its contract.
+func (c *changeFlags) applySettings(ctx context.Context, cmd *cobra.Command, f *setsFile) error {
+	settings := []string{"asset", "min-withdraw", "fee", "limit", "delay", "pay-gas", "deposits"}
+	if !slices.ContainsFunc(settings, cmd.Flags().Changed) {
+		return nil
+	}
+	i := f.index(c.name)
+	if i < 0 {
+		if c.name == "" || c.payer == "" {
+			return fmt.Errorf("--name is %q: want the name of a bridge, or a new name and --payer", c.name)
+		}
+		id, err := evm.ChainID(ctx, c.rpc)
+		if err != nil {
+			return fmt.Errorf("--rpc: %w", err)
+		}
+		i = len(f.Bridges)
+		f.Bridges = append(f.Bridges,
+			ledger.Config{Name: c.name, ChainID: id, Contract: ethsig.Address{1}, FeeAccount: f.Bridges[0].FeeAccount})
+	}
+	switch c.deposits {
+	case "":
+	case "closed", "open":
+		f.Bridges[i].Closed = c.deposits == "closed"
+	default:
+		return fmt.Errorf("--deposits is %q: want closed or open", c.deposits)
+	}
+	return c.bridge.apply(cmd, &f.Bridges[i])
+}
+
+// deploy creates the contract of the file's last bridge.
+func (c *changeFlags) deploy(ctx context.Context, p *command.Program, g *chain.Genesis, f *setsFile) error {
+	payer, err := p.LoadWalletKey(c.payer)
 	if err != nil {
-		return nil, fmt.Errorf("deploy: %w", err)
+		return err
+	}
+	i := len(f.Bridges) - 1
+	external, err := evm.New(contractConfig(c.rpc, g, &f.Bridges[i], payer))
+	if err != nil {
+		return err
+	}
+	defer external.Close()
+	d, err := external.Deploy(ctx, f.message().Sets(i))
+	if err != nil {
+		return fmt.Errorf("deploy: %w", err)
 	}
 	f.DeployedBy = d.Tx
-	f.Change.New.Contract = d.Contract
-	f.Change.New.Start = d.Block
-	return f, nil
+	f.Bridges[i].Contract = d.Contract
+	f.Bridges[i].Start = d.Block
+	f.Calls[i].Version = 1
+	return nil
 }

@@ -6,12 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -20,14 +15,10 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/command"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/modules/bridge/devchain"
-	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
-	"github.com/baton-ha/baton/raftify/wait"
 )
 
 func newBridgeDepositCmd(p *command.Program) *cobra.Command {
@@ -35,7 +26,8 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 		to             externalFlags
 		key            string
 		account, asset string
-		sum, genesis   string
+		sum            string
+		files          settingsFlags
 	)
 	cmd := &cobra.Command{
 		Use:   "deposit --api URL --rpc URL --key FILE --asset NAME --amount N [--to ACCOUNT] [--genesis FILE]",
@@ -72,13 +64,9 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 			if b.Closed {
 				return fmt.Errorf("bridge %s is closed to deposits: see `bridge status` for another one", b.Name)
 			}
-			if b.Stopped && receiver.String() != b.LossAccount {
-				return fmt.Errorf("bridge %s is stopped: a deposit would wait until `bridge resolve` has ended that",
-					b.Name)
-			}
 			token, err := tokenOf(b, asset)
-			if err == nil && genesis != "" {
-				err = confirmToken(cmd, genesis, b, asset, token)
+			if err == nil && files.genesis != "" {
+				err = confirmToken(&files, b, asset, token)
 			}
 			if err != nil {
 				return err
@@ -96,9 +84,24 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 	f.StringVar(&account, "to", "", "account on the chain: 64 hex digits or a 0x address (default: that of --key)")
 	flagset.RequireString(cmd, &asset, "asset", "asset, by its name on the chain (required)")
 	flagset.RequireString(cmd, &sum, "amount", "amount, a whole number (required)")
-	f.StringVar(&genesis, "genesis", "",
+	files.addChanged(cmd)
+	f.StringVar(&files.genesis, "genesis", "",
 		"genesis.json of the chain, which must have the same contract and token as the node reports")
 	return cmd
+}
+
+// confirmToken returns an error if a node reports another contract or token than the user's files have.
+func confirmToken(files *settingsFlags, b *api.Bridge, asset string, token ethsig.Address) error {
+	_, own, err := files.bridge(b.Name)
+	if err != nil {
+		return err
+	}
+	same := func(a ledger.Asset) bool { return a.Asset == asset && a.Token == token }
+	if own.ChainID != b.ChainID || own.Contract.String() != b.Contract || !slices.ContainsFunc(own.Assets, same) {
+		return fmt.Errorf("the node reports contract %q on chain %d and token %s, and --genesis does not: "+
+			"nothing was sent. After a change of the bridge, add --changed", b.Contract, b.ChainID, token)
+	}
+	return nil
 }
 
 func tokenOf(b *api.Bridge, asset string) (ethsig.Address, error) {
@@ -108,64 +111,6 @@ func tokenOf(b *api.Bridge, asset string) (ethsig.Address, error) {
 		}
 	}
 	return ethsig.Address{}, fmt.Errorf("--asset is %q: bridge %s does not have it", asset, b.Name)
-}
-
-func newBridgeRelayCmd(p *command.Program) *cobra.Command {
-	var (
-		to  externalFlags
-		key string
-		id  uint64
-	)
-	cmd := &cobra.Command{
-		Use: "relay --api URL --rpc URL --key FILE --id N", Short: "Send an approved withdrawal to the contract",
-		Args: cobra.NoArgs,
-		Long: "relay does what a submitter does, for one withdrawal. The external account of --key pays the\n" +
-			"gas. Anybody may do this: the signed call has all signatures that the contract requires.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			payer, err := p.LoadWalletKey(key)
-			if err != nil {
-				return err
-			}
-			ctx, c, done, err := to.open(cmd, payer)
-			if err != nil {
-				return err
-			}
-			defer done()
-			w, err := c.chain.Withdrawal(ctx, c.bridge.Name, id)
-			if err != nil {
-				return err
-			}
-			if w.State.Closed() {
-				return fmt.Errorf("withdrawal %d is %s already", id, w.State)
-			}
-			if w.State == api.WithdrawalOpen {
-				return fmt.Errorf("withdrawal %d has %d approvals, which are too few", id, w.Approvals)
-			}
-			if w.Order == nil {
-				return fmt.Errorf("withdrawal %d is approved, but %s", id, unsigned)
-			}
-			for {
-				tx, sent := c.external.Relay(ctx, id, w.Order.Data)
-				paid, err := c.external.Paid(ctx, id)
-				if err == nil && paid {
-					return c.reportEnding(ctx, cmd, &w)
-				}
-				if evm.Refused(sent, "TooEarly") {
-					return fmt.Errorf("withdrawal %d is above the limit, and waits for the delay: see `bridge waiting`",
-						id)
-				}
-				if !wait.Sleep(ctx, time.Second) {
-					return fmt.Errorf("withdrawal %d is not paid yet (transaction %q): %w", id, tx,
-						errors.Join(ctx.Err(), sent, err))
-				}
-			}
-		},
-	}
-	to.add(cmd, p)
-	flagset.AddKey(cmd, &key)
-	cmd.Flags().Uint64Var(&id, "id", 0, "number of the withdrawal (required)")
-	cobra.CheckErr(cmd.MarkFlagRequired("id"))
-	return cmd
 }
 
 func newTxWithdrawCmd(p *command.Program) *cobra.Command {
@@ -274,62 +219,4 @@ func awaitClosed(
 		}
 	}
 	return "", ctx.Err()
-}
-
-func newDevchainCmd() *cobra.Command {
-	var (
-		cfg          devchain.Config
-		listen, keys string
-	)
-	cmd := &cobra.Command{
-		Use: "devchain [--listen ADDRESS] [--keys DIR]", Short: "Run a small external chain, to try bridges",
-		Args: cobra.NoArgs,
-		Long: "devchain serves the part of Ethereum's JSON-RPC that bridges use, with Ether, one ERC-20 token\n" +
-			"and the contract of the bridge. There is no virtual machine. Its private keys are public: never\n" +
-			"use them anywhere else.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			// first: a second process must not touch the file
-			l, err := new(net.ListenConfig).Listen(cmd.Context(), "tcp", listen)
-			if err != nil {
-				return fmt.Errorf("--listen: %w", err)
-			}
-			defer l.Close() //nolint:errcheck // the server has closed it, unless there was an error
-			c, err := devchain.New(cfg)
-			if err != nil {
-				return err
-			}
-			defer c.Close() //nolint:errcheck // each block was written before it counted
-			if keys != "" {
-				if err := writeDevKeys(keys); err != nil {
-					return err
-				}
-			}
-			if err := output.Text(cmd, "chain %d at http://%s; the token is %s\n", devchain.ChainID, l.Addr(),
-				devchain.Token); err != nil {
-				return err
-			}
-			return c.Serve(cmd.Context(), l)
-		},
-	}
-	f := cmd.Flags()
-	f.StringVar(&listen, "listen", "127.0.0.1:8545", "address and port")
-	f.StringVar(&cfg.File, "file", "", "file that keeps the chain (default: only in memory)")
-	f.DurationVar(&cfg.Period, "period", 200*time.Millisecond, "time between two blocks")
-	f.StringVar(&keys, "keys", "", "directory in which to write the key files of the funded accounts")
-	return cmd
-}
-
-// writeDevKeys writes the key files that dir does not have yet. These keys are public.
-func writeDevKeys(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("--keys: %w", err)
-	}
-	for i := range devchain.Keys {
-		path := filepath.Join(dir, "account"+strconv.Itoa(i)+".json")
-		if err := config.WriteSecretFile(path, config.EncodeWalletKey(devchain.Key(i))); err != nil &&
-			!errors.Is(err, os.ErrExist) {
-			return fmt.Errorf("--keys: %w", err)
-		}
-	}
-	return nil
 }

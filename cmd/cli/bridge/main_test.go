@@ -7,7 +7,9 @@ import (
 
 	"github.com/baton-ha/baton/cmd/cli/command"
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 )
 
 // TestMain lets the test binary run as baton, for the tests that start nodes.
@@ -42,4 +44,12 @@ func cluster(t *testing.T, args ...string) string {
 	dir := filepath.Join(t.TempDir(), "cluster")
 	good(t, append([]string{"init", "--out", dir}, args...)...)
 	return dir
+}
+
+// fundedKey returns the file of a key that has Ether on a devchain.
+func fundedKey(t *testing.T, n int) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "key.json")
+	noError(t, config.WriteSecretFile(path, config.EncodeWalletKey(devchain.Key(n))))
+	return path
 }

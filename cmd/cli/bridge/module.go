@@ -1,5 +1,5 @@
 // Package bridge is the module for bridges to Ethereum: their section of the genesis file, the roles of a node, and the
-// commands bridge, devchain and tx withdraw. The bridge is experimental, and may change in any release.
+// commands bridge and tx withdraw. The bridge is experimental, and may change in any release.
 package bridge
 
 import (
@@ -36,7 +36,7 @@ func (Module) Chain() chain.Module { return ledger.Module{} }
 
 // Commands implements [command.Commands].
 func (Module) Commands(p *command.Program) []*cobra.Command {
-	return []*cobra.Command{newBridgeCmd(p), newDevchainCmd()}
+	return []*cobra.Command{newBridgeCmd(p)}
 }
 
 // TxCommands implements [command.TxCommands].
@@ -47,8 +47,7 @@ func (Module) TxCommands(p *command.Program) []*cobra.Command {
 // Attach gives a node the answers about bridges, and the roles for which it has keys.
 func (Module) Attach(_ *command.Program, files *config.Node, n command.Node, log zerolog.Logger) error {
 	cfg := bridge.ServiceConfig{
-		ChainID: files.Genesis.ChainID, Logger: log,
-		Processor: files.BridgeKey, Listener: files.ListenerKey, Approver: files.ApproverKey,
+		Logger: log, Processor: files.BridgeKey, Listener: files.ListenerKey, Approver: files.ApproverKey,
 	}
 	if files.SubmitterKey != nil {
 		cfg.Submitter = new(files.SubmitterKey.Address())

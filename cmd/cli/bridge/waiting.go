@@ -18,29 +18,34 @@ import (
 
 func newBridgeWaitingCmd() *cobra.Command {
 	var (
-		genesis, name, sets string
-		rpc                 []string
-		asJSON              bool
-		timeout             time.Duration
+		present    settingsFlags
+		name, sets string
+		rpc        []string
+		asJSON     bool
+		timeout    time.Duration
 	)
 	cmd := &cobra.Command{
 		Use:   "waiting --genesis FILE --rpc URL [--sets FILE]",
-		Short: "List the payments and keys that wait in the contract", Args: cobra.NoArgs,
+		Short: "Show the pause of the contract, and the payments and keys that wait in it", Args: cobra.NoArgs,
 		Long: "waiting asks only the provider, so it also lists signed calls that never were on the chain.\n" +
-			"Compare a payment with `bridge show`. The contract shows only a hash of new keys: name the file of\n" +
-			"`bridge rotate` that you expect with --sets.",
+			"Compare a payment with GET /v1/bridges/NAME/withdrawals/NUMBER. The contract shows only a hash of\n" +
+			"new keys: name the file of `bridge change` that you expect with --sets.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			g, b, err := ownBridge(cmd, genesis, name)
+			g, b, err := present.bridge(name)
 			if err != nil {
 				return err
 			}
-			var expected *setsFile
+			var expected [32]byte
 			if sets != "" {
-				if expected, err = readSetsFile("--sets", sets); err != nil {
+				f, err := readSetsFile("--sets", sets, g)
+				if err != nil {
 					return err
 				}
+				if i := f.index(b.Name); i >= 0 {
+					expected = f.hash(i)
+				}
 			}
-			external, err := evm.New(evm.Config{URLs: rpc, ChainID: b.ChainID, Chain: g.ChainID, Contract: b.Contract})
+			external, err := evm.New(contractConfig(rpc, g, b, nil))
 			if err != nil {
 				return err
 			}
@@ -54,42 +59,45 @@ func newBridgeWaitingCmd() *cobra.Command {
 			return output.Result(cmd, asJSON, waiting, "%s", describeWaiting(&waiting, b, expected))
 		},
 	}
+	present.add(cmd)
 	addRPC(cmd, &rpc)
+	addTimeout(cmd, &timeout)
 	flagset.AddJSON(cmd, &asJSON)
-	f := cmd.Flags()
-	flagset.RequireString(cmd, &genesis, "genesis", "genesis.json of the chain (required)")
-	f.StringVar(&name, "name", "", "name of the bridge (default: the only one)")
-	f.StringVar(&sets, "sets", "", "file with the keys or the change that you expect")
-	f.DurationVar(&timeout, "timeout", 2*time.Minute, "how long to wait for the external chain")
+	cmd.Flags().StringVar(&name, "name", "", "name of the bridge (default: the only one)")
+	cmd.Flags().StringVar(&sets, "sets", "", "file of bridge change that you expect")
 	return cmd
 }
 
-// describeWaiting returns a line for each signed call. expected may be nil.
-func describeWaiting(w *contract.Waiting, b *ledger.Config, expected *setsFile) string {
-	if len(w.Payments)+len(w.Sets) == 0 {
-		return fmt.Sprintf("nothing waits in contract %s\n", b.Contract)
-	}
+func formatTime(unix uint64) string { return time.Unix(int64(unix), 0).UTC().Format(time.RFC3339) }
+
+// describeWaiting returns a line for the pause and for each signed call. expected is the hash of --sets, or zero.
+func describeWaiting(w *contract.Waiting, b *ledger.Config, expected [32]byte) string {
 	var out strings.Builder
-	due := func(until uint64) string { return time.Unix(int64(until), 0).UTC().Format(time.RFC3339) }
+	if w.PausedUntil != 0 {
+		fmt.Fprintf(&out, "paused until %s\n", formatTime(w.PausedUntil))
+	}
+	if len(w.Payments)+len(w.Sets) == 0 {
+		fmt.Fprintf(&out, "nothing waits in contract %s\n", b.Contract)
+	}
 	for _, h := range w.Payments {
 		asset := "of token " + h.Token.String()
 		if i := slices.IndexFunc(b.Assets, func(a ledger.Asset) bool { return a.Token == h.Token }); i >= 0 {
 			asset = b.Assets[i].Asset
 		}
 		fmt.Fprintf(&out, "withdrawal %d: %s %s to %s, due at %s, sent by %s\n", h.Withdrawal, h.Amount, asset, h.To,
-			due(h.Until), h.Tx)
+			formatTime(h.Until), h.Tx)
 	}
 	for _, a := range w.Sets {
 		what := "keys with hash " + a.Sets.String()
-		if expected != nil {
-			m := expected.message()
-			m.Version = a.Version
-			what = "NOT THE KEYS of --sets (or a file of --changed is missing), but " + what
-			if a.Is(m.Call(b)) {
-				what = "the keys of --sets"
-			}
+		if a.Sets == expected {
+			what = "the keys of --sets"
+		} else if expected != [32]byte{} {
+			what = "NOT THE KEYS of --sets, but " + what
 		}
-		fmt.Fprintf(&out, "version %d: %s, due at %s, sent by %s\n", a.Version, what, due(a.Until), a.Tx)
+		if a.Unanimous {
+			what += ", signed by all three groups"
+		}
+		fmt.Fprintf(&out, "version %d: %s, due at %s, sent by %s\n", a.Version, what, formatTime(a.Until), a.Tx)
 	}
 	return out.String()
 }

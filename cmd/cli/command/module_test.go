@@ -14,7 +14,7 @@ func TestMissingModules(t *testing.T) {
 	bare := New("baton", nil, chain.Ledger{})
 	dir, conf := cluster(t, "--indexers", "1")
 	clitest.Good(t, bare, "config", "check", "--config", conf)
-	for _, name := range []string{"bridge", "devchain", "demo"} {
+	for _, name := range []string{"bridge", "demo"} {
 		clitest.MustHave(t, clitest.Refused(t, bare, name), "unknown command")
 	}
 	key := filepath.Join(t.TempDir(), "backup.key")

@@ -113,7 +113,7 @@ func startNodes(ctx context.Context, cluster *launch.Cluster, dir, origin string
 
 // addBridge connects the new chain in dir to a small external chain in this process. Gas costs nothing there.
 func addBridge(ctx context.Context, cluster *launch.Cluster, self, dir string) error {
-	rpc, err := launch.ServeDevchain(ctx, 0)
+	rpc, err := devchain.Start(ctx, 0)
 	if err != nil {
 		return err
 	}

@@ -1,10 +1,8 @@
 package base
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
-	"fmt"
 	"net"
 	"os"
 	"slices"
@@ -163,24 +161,6 @@ func (b *Backend) SetCertificate(cert tls.Certificate) error {
 // CheckExecuted returns nil if this node has computed its final state of a height itself, see catchup.CheckExecuted.
 func (b *Backend) CheckExecuted(h block.Height) error {
 	return catchup.CheckExecuted(b.base.Store, statesync.Pinned(b.base.cfg.Sync.Pin), h)
-}
-
-// ExecutedBlock returns a final block, the newest one for height 0. It returns an error unless this node has computed
-// its state itself (PROTOCOL B26).
-func (b *Backend) ExecutedBlock(h block.Height) (block.Height, block.Hash, error) {
-	executed := min(b.base.Final.State().Height(), b.base.Store.Committed().Height)
-	if h > executed {
-		return 0, block.Hash{}, fmt.Errorf("this node has not executed block %d", h)
-	}
-	h = cmp.Or(h, executed)
-	hash, err := b.base.Store.TrustedHash(h)
-	if err != nil {
-		return 0, block.Hash{}, err
-	}
-	if err := b.CheckExecuted(executed); err != nil {
-		return 0, block.Hash{}, err
-	}
-	return h, hash, nil
 }
 
 // Status returns the part of the status that is about the own chain. st is a final state.

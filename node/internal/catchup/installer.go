@@ -99,7 +99,7 @@ func (i *Installer) Pruned(base block.Height, peer string) {
 	if warn {
 		i.deps.Logger.Error().Str("peer", peer).Uint64("base", uint64(base)).Str("mode", string(i.cfg.Mode)).
 			Msg("blocks that this node needs are gone there; if all others have pruned them, add an archive to " +
-				"sync.sources, or take a state: an approver with `bridge pin`, any other node with sync.mode state")
+				"sync.sources, or take a state: an approver with sync.pin, any other node with sync.mode state")
 	}
 	wait.Wake(i.signal)
 }
@@ -163,7 +163,7 @@ func (i *Installer) Run(ctx context.Context) {
 		if r := i.obstacle(); r.cause != nil && !i.mayPass(r.Height) {
 			i.deps.Owner.Fail(fmt.Errorf(`%w; keep the data directory; to go on from a later state, which this node `+
 				`cannot verify, add {"mode": "state", "pin": {"height": %d, "hash": "%s"}} to the section sync; `+
-				"an approver needs `bridge pin` instead", r.cause, r.Height, r.Hash))
+				"an approver needs a pin of the other approvers instead", r.cause, r.Height, r.Hash))
 			return
 		}
 		pause, wanted := checkEvery, i.wanted()

@@ -42,7 +42,7 @@ func CheckExecuted(store *blockstore.Store, trusted statesync.TrustedBlock, h bl
 	}
 	if lowest := max(installed, store.Base()); trusted.Height < lowest {
 		return fmt.Errorf("%w: it took the state of block %d from others; set sync.pin to a block from %d on that "+
-			"`bridge pin` prints, or use sync.mode block with a new data_dir",
+			"the other approvers have, or use sync.mode block with a new data_dir",
 			ErrNotExecuted, installed, lowest)
 	}
 	have, err := store.TrustedHash(trusted.Height)

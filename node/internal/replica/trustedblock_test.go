@@ -69,10 +69,6 @@ func TestDirWithAStateOfOthers(t *testing.T) {
 			if err := r.CheckExecuted(25); !errors.Is(err, step.want) {
 				t.Errorf("step %d with pin %d: %v, want %v", i, step.pin.Height, err, step.want)
 			}
-			h, hash, err := r.ExecutedBlock(0)
-			if !errors.Is(err, step.want) || err == nil && (h != 25 || hash.String() != blocks[25].Hash) {
-				t.Errorf("step %d: it vouches for block %d, %s: %v", i, h, hash, err)
-			}
 		}
 	})
 }

@@ -1,16 +1,9 @@
 package server_test
 
 import (
-	"context"
 	"encoding/json"
-	"io"
 	"net/http"
-	"net/http/httptest"
-	"slices"
-	"sync"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
@@ -27,10 +20,10 @@ func TestBridges(t *testing.T) {
 	b.withdrawals[1].Order = &api.Order{To: "0x01", Data: []byte{0xab}}
 	url := serve(t, b, nil)
 	for path, want := range map[string]string{
-		"/v1/bridges": `{"height":4,"version":0,"bridges":[{"name":"eth","chain_id":0,"contract":"",` +
-			`"version":0,"events":7,` +
+		"/v1/bridges": `{"height":4,"bridges":[{"name":"eth","chain_id":0,"contract":"",` +
+			`"version":0,"keys_version":0,"events":7,` +
 			`"history":"` + (block.Hash{}).String() +
-			`","at":0,"open":0,"assets":null,"listeners":null,"approvers":null}]}`,
+			`","at":0,"pay_gas":0,"open":0,"assets":null,"listeners":null,"approvers":null}]}`,
 		"/v1/bridges/eth/withdrawals/2": `{"id":2,"state":"approved","tx":"01` + (block.Hash{}).String()[2:] +
 			`","approvals":0,"order":{"to":"0x01","data":"0xab"}}`,
 	} {
@@ -73,36 +66,4 @@ func TestWithoutTheBridgeModule(t *testing.T) {
 			t.Errorf("modules %v: %+v", hasModules, got)
 		}
 	}
-}
-
-// slowCount is a bridge whose count takes a second.
-type slowCount struct{ *backend }
-
-func (slowCount) BridgeCount(context.Context, string, bool) (api.BridgeCount, error) {
-	<-time.After(time.Second)
-	return api.BridgeCount{}, nil
-}
-
-// Counts run one at a time, for a quarter of the time, and another client does not wait for all of the first one's.
-func TestCountsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := withTokens(t, io.Discard, nil)
-		s.SetBridges(slowCount{newBackend(0)})
-		begun := time.Now()
-		ended := make([]time.Duration, 3)
-		var requests sync.WaitGroup
-		for i, from := range []string{"192.0.2.1:1", "192.0.2.1:2", "192.0.2.2:1"} {
-			r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/bridges/eth/count", nil)
-			r.RemoteAddr = from
-			requests.Go(func() {
-				s.Handler().ServeHTTP(httptest.NewRecorder(), r)
-				ended[i] = time.Since(begun)
-			})
-			synctest.Wait()
-		}
-		requests.Wait()
-		if want := []time.Duration{time.Second, 9 * time.Second, 5 * time.Second}; !slices.Equal(ended, want) {
-			t.Errorf("the counts have ended after %v, want %v", ended, want)
-		}
-	})
 }

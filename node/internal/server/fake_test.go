@@ -206,22 +206,6 @@ func (b *backend) Events(ctx context.Context, h block.Height) (*block.Events, er
 
 func (b *backend) Bridges(context.Context, bool) (api.Bridges, error) { return b.bridges, nil }
 
-func (*backend) Deposit(context.Context, *api.Bridge, block.Hash) (api.Deposit, error) {
-	return api.Deposit{}, api.NotFound("no provider")
-}
-
-func (*backend) ExternalTx(context.Context, *api.Bridge, *api.Withdrawal) (string, error) {
-	return "", api.NotFound("no provider")
-}
-
-func (*backend) Statement(block.Height) (api.Statement, error) {
-	return api.Statement{}, api.NotFound("no approver")
-}
-
-func (b *backend) BridgeCount(context.Context, string, bool) (api.BridgeCount, error) {
-	return api.BridgeCount{}, api.NotFound("no bridge")
-}
-
 func (b *backend) Withdrawals(_ context.Context, bridge string, q api.WithdrawalQuery, _ bool) (api.Withdrawals,
 	error,
 ) {

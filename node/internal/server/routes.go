@@ -152,10 +152,6 @@ func (s *Server) routes(scrape http.Handler) []route {
 		name: "getBridges", summary: "Returns the bridges to other chains.", answer: api.Bridges{},
 		params: []param{paramConsistency},
 	}, {
-		method: get, path: "/v1/bridges/{name}/count", pool: s.reads, handle: s.withBridges(s.getBridgeCount),
-		name: "getBridgeCount", summary: "Sums up the assets of a bridge in all accounts.", answer: api.BridgeCount{},
-		params: []param{paramBridge, paramConsistency},
-	}, {
 		method: get, path: "/v1/bridges/{name}/withdrawals", pool: s.reads, handle: s.withBridges(s.getWithdrawals),
 		name: "getWithdrawals", summary: "Returns the open withdrawals of a bridge.", answer: api.Withdrawals{},
 		params: []param{
@@ -170,19 +166,6 @@ func (s *Server) routes(scrape http.Handler) []route {
 		params: []param{
 			paramBridge, {name: "id", value: valueNumber, doc: "The id of the withdrawal."}, paramConsistency,
 		},
-	}, {
-		method: get, path: "/v1/bridges/{name}/deposits/{tx}", pool: s.reads, handle: s.withBridges(s.getDeposit),
-		name: "getDeposit", summary: "Returns the state of a deposit. Needs a node with a role of the bridge.",
-		params: []param{
-			paramBridge, paramConsistency,
-			{name: "tx", value: matching("^(0x)?[0-9a-fA-F]{64}$"), doc: "The transaction on the external chain."},
-		},
-		answer: api.Deposit{},
-	}, {
-		method: get, path: "/v1/approver/statement", pool: s.reads, handle: s.withBridges(s.getStatement),
-		answer: api.Statement{},
-		name:   "getStatement", summary: "Returns an approver's signature of a block that it has executed.",
-		params: []param{{name: "height", value: valueNumber, doc: "The default is the newest block."}},
 	}, {
 		method: get, path: "/v1/keys", pool: s.reads, handle: s.getKeys,
 		name: "getKeys", summary: "Returns the keys that sign blocks, with their grants.", answer: api.Keys{},

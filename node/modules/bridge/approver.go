@@ -21,7 +21,6 @@ type approver struct {
 
 	// All withdrawals up to handled need no more approvals by the sets of this version, after so many resolutions.
 	handled, version, resolutions uint64
-	skipped                       bool // some of these wait for the end of a stop
 }
 
 func (a *approver) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
@@ -32,21 +31,19 @@ func (a *approver) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 	if err := a.voter.check("approver", sets.Approvers); err != nil {
 		return pause{}, err
 	}
-	if v := st.KeysVersion(); v != a.version || b.Resolutions != a.resolutions ||
-		a.skipped && !b.Stopped() {
-		a.version = v
+	if b.Stopped() {
+		return pause{block: true}, nil
+	}
+	if b.KeysVersion != a.version || b.Resolutions != a.resolutions {
+		a.version = b.KeysVersion
 		a.resolutions = b.Resolutions
 		a.handled = 0
-		a.skipped = false
 	}
 	open, err := st.Withdrawals(b.Name, a.handled, batch)
 	if err != nil {
 		return pause{}, err
 	}
-	a.skipped = a.skipped || b.Stopped()
-	wanted := slices.DeleteFunc(slices.Clone(open), func(w ledger.Withdrawal) bool {
-		return !a.missing(&w, &sets) || frozen(b, &w)
-	})
+	wanted := slices.DeleteFunc(slices.Clone(open), func(w ledger.Withdrawal) bool { return !a.missing(&w, &sets) })
 	if len(wanted) == 0 {
 		if len(open) > 0 {
 			a.handled = open[len(open)-1].ID
@@ -59,7 +56,7 @@ func (a *approver) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 	}
 	// A later withdrawal may spend an invented credit, and an invented event may have ended a stop.
 	wanted = slices.DeleteFunc(wanted, func(w ledger.Withdrawal) bool {
-		return w.ID >= confirmed.NextWithdrawal || frozen(confirmed, &w)
+		return w.ID >= confirmed.NextWithdrawal || confirmed.Stopped()
 	})
 	if len(wanted) == 0 {
 		return pause{poll: true}, nil
@@ -86,9 +83,6 @@ func (a *approver) missing(w *ledger.Withdrawal, sets *ledger.Sets) bool {
 		return x.Approver == a.voter.Key.Address()
 	}) && !approved(w, sets)
 }
-
-// frozen reports whether a withdrawal waits because its bridge is stopped (PROTOCOL B22). A void one pays nothing.
-func frozen(b *ledger.Bridge, w *ledger.Withdrawal) bool { return b.Stopped() && !w.Void }
 
 // approved reports whether a quorum of the current approvers has signed a withdrawal.
 func approved(w *ledger.Withdrawal, sets *ledger.Sets) bool {

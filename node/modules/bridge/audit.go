@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"slices"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -15,261 +15,141 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// Audit compares the assets in the state of one node with what the contract of a bridge holds (PROTOCOL B1, B25).
+// Audit compares what the contract of a bridge holds with what it owes (PROTOCOL B22).
 type Audit struct {
 	Bridge string `json:"bridge"`
-	// Height and Hash are those of the block of this chain, and Block is the height of the external chain.
-	Height uint64     `json:"height"`
-	Hash   block.Hash `json:"hash"`
-	Block  uint64     `json:"block"`
 	// Executed is the newest event that the chain has executed, and Events the newest one of the contract.
-	Executed uint64 `json:"executed"`
-	Events   uint64 `json:"events"`
-	// Divergence is nil if the contract has all events that the chain has executed.
-	Divergence *Divergence `json:"divergence,omitempty"`
-	// Unordered has the payments that the chain did not order, and that no resolution has examined.
-	Unordered []ledger.Event `json:"unordered,omitempty"`
-	Assets    []AuditedAsset `json:"assets"`
-	// Backed is true if there is neither a divergence nor an unordered payment, all sums agree, and the contract holds
-	// enough of every asset.
+	Executed uint64         `json:"executed"`
+	Events   uint64         `json:"events"`
+	Assets   []AuditedAsset `json:"assets"`
+	// Backed is true if the contract holds enough of every asset.
 	Backed bool `json:"backed"`
-
-	count  api.BridgeCount
-	config ledger.Config // only the contract, and the names and tokens of the assets
-	common block.Hash    // the history of the events that both chains have
-}
-
-// Divergence has the events after the newest one that both chains have.
-type Divergence struct {
-	Common     uint64           `json:"common"`
-	OnChain    []*ledger.Record `json:"on_chain"`
-	OnContract []ledger.Event   `json:"on_contract"`
 }
 
 // AuditedAsset has the sums of one asset, decimal.
 type AuditedAsset struct {
 	Asset string `json:"asset"`
-	// Supply is the total that the chain has on record. Accounts is the sum of all balances, and Blocks that of all
-	// mints and burns, if they were read. All must be the same.
-	Supply   string `json:"supply"`
-	Accounts string `json:"accounts"`
-	Blocks   string `json:"blocks,omitempty"`
-	// Open is what open withdrawals will pay, and those that only the chain has ended.
-	Open string `json:"open"`
-	// Deposited and Paid are in events that only the contract has. Paid lacks the unordered payments.
-	Deposited string `json:"deposited"`
-	Paid      string `json:"paid"`
-	// Held is what the contract holds. It should be Accounts + Open + Deposited - Paid. It may be more, if somebody has
-	// sent assets that no account could receive.
-	Held    string `json:"held"`
-	Missing string `json:"missing"`
-	// Unreadable is true if the token has not returned a balance. Held is 0 then.
-	Unreadable bool `json:"unreadable,omitempty"`
+	// Held is what the contract holds. A token that returns no balance counts as 0.
+	Held string `json:"held"`
+	// Owed is the total of the accounts and the open withdrawals, with the deposits and payments that only the contract
+	// has so far.
+	Owed string `json:"owed"`
+	// Surplus is Held minus Owed. It is negative after a loss.
+	Surplus string `json:"surplus"`
 }
 
 // AuditedNode is the source of an audit, such as a [client.Client].
 type AuditedNode interface {
-	BridgeCount(ctx context.Context, bridge string) (api.BridgeCount, error)
-	UnprovenState(ctx context.Context, key []byte) (client.StateEntry, error)
+	Bridges(ctx context.Context) (api.Bridges, error)
+	Withdrawal(ctx context.Context, bridge string, id uint64) (api.Withdrawal, error)
 }
 
-// auditTries is how often [NewAudit] begins again because one of the chains has changed meanwhile.
-const auditTries = 10
+// auditTries is how often [NewAudit] begins again: either chain may have changed while it was read.
+const auditTries = 3
 
-var errChanged = errors.New("the contract's events do not continue those of the chain, or have changed meanwhile")
-
-// NewAudit reads both chains. contract must read the newest external block, whether it is final or not.
-func NewAudit(ctx context.Context, node AuditedNode, name string, contract *evm.Client) (*Audit, error) {
+// NewAudit reads both chains, the external one up to its newest block. It returns [ErrDiverged] if the contract's
+// events do not continue those of the chain.
+func NewAudit(ctx context.Context, node AuditedNode, name string, contract External) (*Audit, error) {
 	for try := 1; ; try++ {
-		x := auditor{node: node, contract: contract, sums: books{}}
-		a, err := x.run(ctx, name)
-		if !errors.Is(err, errChanged) || try == auditTries {
+		all, err := node.Bridges(ctx)
+		if err != nil {
+			return nil, err
+		}
+		i := slices.IndexFunc(all.Bridges, func(b api.Bridge) bool { return b.Name == name })
+		if i < 0 {
+			return nil, fmt.Errorf("%w: %s", ledger.ErrNoBridge, name)
+		}
+		a, err := new(backlog).audit(ctx, &all.Bridges[i], contract, func(id uint64) (api.Withdrawal, error) {
+			w, err := node.Withdrawal(ctx, name, id)
+			if client.IsCode(err, api.CodeNotFound) {
+				err = nil
+			}
+			return w, err
+		})
+		if !errors.Is(err, ErrDiverged) || try == auditTries {
 			return a, err
 		}
 	}
 }
 
-// auditor is one attempt of an audit.
-type auditor struct {
-	Audit
-	node     AuditedNode
-	contract *evm.Client
-	sums     books
+// backlog has the events of a contract after those that the chain has executed, final or not. Hacked processors can
+// keep a theft from the chain, so an audit reads these events itself.
+type backlog []ledger.Event
+
+// audit updates the backlog, and compares both chains. withdrawal returns the zero value for an unknown id.
+func (l *backlog) audit(ctx context.Context, b *api.Bridge, contract External,
+	withdrawal func(id uint64) (api.Withdrawal, error),
+) (*Audit, error) {
+	tokens := make([]ethsig.Address, len(b.Assets))
+	owed := make([]*big.Int, len(b.Assets))
+	for i, a := range b.Assets {
+		var supply, open chain.Amount
+		if err := errors.Join(tokens[i].UnmarshalText([]byte(a.Token)), supply.UnmarshalText([]byte(a.Supply)),
+			open.UnmarshalText([]byte(a.Open))); err != nil {
+			return nil, fmt.Errorf("the node's answer about %s: %w", a.Asset, err)
+		}
+		owed[i] = new(big.Int).Add(supply.Big(), open.Big())
+	}
+	held, err := contract.Holdings(ctx, tokens)
+	if err != nil {
+		return nil, fmt.Errorf("read the contract's holdings: %w", err)
+	}
+	if err := l.read(ctx, b, contract, held); err != nil {
+		return nil, err
+	}
+	for _, e := range *l {
+		switch i := slices.Index(tokens, e.Token); {
+		case i >= 0 && e.Kind == ledger.KindDeposit:
+			owed[i].Add(owed[i], e.Amount.Big())
+		case i >= 0 && e.Paid:
+			w, err := withdrawal(e.Withdrawal)
+			if err != nil {
+				return nil, err
+			}
+			if ordered(&w, b.Assets[i].Asset, &e) {
+				owed[i].Sub(owed[i], e.Amount.Big())
+			}
+		}
+	}
+	out := &Audit{Bridge: b.Name, Executed: b.Events, Events: held.Events, Backed: true}
+	for i, a := range b.Assets {
+		amount := held.Amounts[tokens[i]]
+		surplus := new(big.Int).Sub(amount.Big(), owed[i])
+		out.Assets = append(out.Assets, AuditedAsset{a.Asset, amount.String(), owed[i].String(), surplus.String()})
+		out.Backed = out.Backed && surplus.Sign() >= 0
+	}
+	return out, nil
 }
 
-func addDecimal(sum *big.Int, amount string) error {
-	n, ok := new(big.Int).SetString(amount, 10)
-	if !ok || n.Sign() < 0 {
-		return fmt.Errorf("the node's answer: %q is no amount", amount)
+// ordered reports whether an event is the payment of a withdrawal. Any other payment does not lower the debt.
+func ordered(w *api.Withdrawal, asset string, e *ledger.Event) bool {
+	if w.State == api.WithdrawalPaid { // the chain has executed the event since the audit began
+		return w.ExternalBlock == e.At
 	}
-	sum.Add(sum, n)
+	return w.Asset == asset && w.To == e.To.String() && w.Amount == e.Amount.String()
+}
+
+// read updates the backlog. It returns [ErrDiverged] unless the result leads from the chain's history to that of held.
+// It keeps what it has read before another error.
+func (l *backlog) read(ctx context.Context, b *api.Bridge, contract External, held *evm.Holdings) error {
+	*l = slices.DeleteFunc(*l, func(e ledger.Event) bool { return e.ID <= b.Events })
+	for b.Events+uint64(len(*l)) < held.Events {
+		events, err := contract.EventsUntil(ctx, b.Events+uint64(len(*l)), b.Start, held.Block, batch)
+		if err != nil {
+			return fmt.Errorf("read events: %w", err)
+		}
+		if len(events) == 0 {
+			break
+		}
+		*l = append(*l, events...)
+	}
+	history := b.History
+	for i := range *l {
+		history = (*l)[i].Extend(history)
+	}
+	if history != held.History {
+		*l = nil
+		return ErrDiverged
+	}
 	return nil
-}
-
-func (x *auditor) run(ctx context.Context, name string) (_ *Audit, err error) {
-	if x.count, err = x.node.BridgeCount(ctx, name); err != nil {
-		return nil, err
-	}
-	b := &x.count.Bridge
-	x.config.Contract, err = ethsig.ParseAddress(b.Contract)
-	for i := 0; i < len(b.Assets) && err == nil; i++ {
-		x.config.Assets = append(x.config.Assets, ledger.Asset{Asset: b.Assets[i].Asset})
-		x.config.Assets[i].Token, err = ethsig.ParseAddress(b.Assets[i].Token)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("the node's answer: %w", err)
-	}
-	x.Bridge = b.Name
-	x.Height = uint64(x.count.Height)
-	x.Hash = x.count.BlockHash
-	x.Executed = b.Events
-	d, held, err := x.compare(ctx)
-	if err == nil {
-		err = x.sumEvents(ctx, d)
-	}
-	if err != nil {
-		return nil, err
-	}
-	x.Block = held.Block
-	x.Events = held.Events
-	if d.Common < b.Events {
-		x.Divergence = d
-	}
-	x.Backed = x.Divergence == nil && len(x.Unordered) == 0
-	for i, a := range x.config.Assets {
-		amount, read := held.Amounts[a.Token]
-		out, err := x.sums.of(a.Token).audit(&b.Assets[i], x.count.Accounts[a.Asset], amount)
-		if err != nil {
-			return nil, err
-		}
-		out.Unreadable = !read
-		x.Assets = append(x.Assets, out)
-		x.Backed = x.Backed && out.Missing == "0" && out.Accounts == out.Supply
-	}
-	return &x.Audit, nil
-}
-
-// audit adds the numbers of the node and of the contract to those of the events, and returns the result.
-func (s *tokenSums) audit(a *api.BridgeAsset, accounts string, held chain.Amount) (AuditedAsset, error) {
-	if err := errors.Join(addDecimal(&s.accounts, accounts), addDecimal(&s.open, a.Open)); err != nil {
-		return AuditedAsset{}, fmt.Errorf("asset %s: %w", a.Asset, err)
-	}
-	missing := new(big.Int).Neg(s.surplus(held))
-	if missing.Sign() < 0 {
-		missing.SetInt64(0)
-	}
-	return AuditedAsset{
-		Asset: a.Asset, Supply: a.Supply, Accounts: accounts, Open: s.open.String(), Deposited: s.deposited.String(),
-		Paid: s.paid.String(), Held: held.String(), Missing: missing.String(),
-	}, nil
-}
-
-// record returns an event that the chain has executed.
-func (x *auditor) record(ctx context.Context, id uint64) (*ledger.Record, error) {
-	e, err := x.node.UnprovenState(ctx, ledger.RecordKey(x.Bridge, id))
-	if err != nil {
-		return nil, err
-	}
-	if len(e.Value) == 0 { // undone meanwhile
-		return nil, errChanged
-	}
-	return ledger.DecodeRecord(id, e.Value)
-}
-
-// newestCommon returns the newest event that both chains have, and sets the history up to it.
-func (x *auditor) newestCommon(ctx context.Context) (same uint64, err error) {
-	differs := x.Executed + 1
-	for id := x.Executed; id > same; id = (same + differs) / 2 {
-		r, err := x.record(ctx, id)
-		if err != nil {
-			return 0, err
-		}
-		switch history, err := x.contract.History(ctx, id, x.count.Bridge.Start); {
-		case err != nil:
-			return 0, fmt.Errorf("read the history of events: %w", err)
-		case history.Hash == r.History():
-			same = id
-			x.common = history.Hash
-		default:
-			differs = id
-		}
-	}
-	return same, nil
-}
-
-// compare returns the events after the newest common one, and what the contract holds after them.
-func (x *auditor) compare(ctx context.Context) (*Divergence, *evm.Holdings, error) {
-	common, err := x.newestCommon(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	d := &Divergence{Common: common}
-	history := x.common
-	for id := common + 1; id <= x.Executed; id++ {
-		r, err := x.record(ctx, id)
-		if err != nil {
-			return nil, nil, err
-		}
-		d.OnChain = append(d.OnChain, r)
-		history = r.Event.Extend(history)
-	}
-	if history != x.count.Bridge.History {
-		return nil, nil, errChanged
-	}
-	held, err := x.contract.Holdings(ctx, tokensOf(&x.config))
-	if err != nil {
-		return nil, nil, fmt.Errorf("read the contract: %w", err)
-	}
-	return d, held, (*backlog)(&d.OnContract).read(ctx, x.contract, common, x.common, x.count.Bridge.Start, held)
-}
-
-// sumEvents adds up the events that only one chain has, as if the chain had undone its own and executed those of the
-// contract. It also sets the unordered payments.
-func (x *auditor) sumEvents(ctx context.Context, d *Divergence) error {
-	ids := x.count.Bridge.Unordered
-	for i, id := 0, uint64(0); i < len(ids); {
-		if id++; i != 1 || len(ids) < ledger.MaxListed || id >= ids[i] { // a full list has a gap after its first event
-			id = ids[i]
-			i++
-		}
-		r, err := x.record(ctx, id)
-		if err != nil {
-			return err
-		}
-		if id <= d.Common && r.Unordered(&x.config) {
-			x.Unordered = append(x.Unordered, r.Event)
-		}
-	}
-	reopened := map[uint64]*ledger.Withdrawal{}
-	for _, r := range d.OnChain {
-		if w := r.Withdrawal(&x.config); w != nil {
-			reopened[w.ID] = w
-			add(&x.sums.of(w.Token).open, w.Amount)
-		}
-	}
-	unordered, err := x.sums.addEvents(d.OnContract, func(e *ledger.Event) (*ledger.Withdrawal, error) {
-		if w := reopened[e.Withdrawal]; w != nil {
-			return w, nil
-		}
-		return x.withdrawalOf(ctx, e)
-	})
-	x.Unordered = append(x.Unordered, unordered...)
-	return err
-}
-
-// withdrawalOf returns the withdrawal that an event ends, nil if there is none. The chain may have executed the event
-// since the audit began.
-func (x *auditor) withdrawalOf(ctx context.Context, e *ledger.Event) (*ledger.Withdrawal, error) {
-	entry, err := x.node.UnprovenState(ctx, ledger.WithdrawalKey(x.Bridge, e.Withdrawal))
-	if w, open := x.config.DecodeWithdrawal(e.Withdrawal, entry.Value); open || err != nil {
-		return w, err
-	}
-	switch r, err := x.record(ctx, e.ID); {
-	case errors.Is(err, errChanged): // not executed
-	case err != nil:
-		return nil, err
-	case r.Event.Withdrawal == e.Withdrawal:
-		return r.Withdrawal(&x.config), nil
-	}
-	return nil, nil
 }

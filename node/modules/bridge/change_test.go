@@ -2,7 +2,6 @@ package bridge
 
 import (
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -23,130 +22,145 @@ func (w *world) followState() {
 	}
 }
 
-// change has the processor and the listeners vote for a change with the present keys.
-func (w *world) change(c *ledger.Change) error {
+// keyring has the keys of the three groups.
+type keyring struct {
+	processor            *ethsig.PrivateKey
+	listeners, approvers []*ethsig.PrivateKey
+}
+
+func (w *world) present() keyring {
+	return keyring{w.processor, slices.Clone(w.listeners), slices.Clone(w.approvers)}
+}
+
+func (k keyring) all() []*ethsig.PrivateKey {
+	return slices.Concat([]*ethsig.PrivateKey{k.processor}, k.listeners, k.approvers)
+}
+
+func signerSet(keys []*ethsig.PrivateKey) chain.SignerSet {
+	set := chain.SignerSet{Quorum: quorum}
+	for _, k := range keys {
+		set.PublicKeys = append(set.PublicKeys, accountOf(k))
+	}
+	return set
+}
+
+// sign returns the signatures of keys, by ascending address.
+func sign(digest [32]byte, keys ...*ethsig.PrivateKey) (all []byte) {
+	keys = slices.Clone(keys)
+	slices.SortFunc(keys, func(a, b *ethsig.PrivateKey) int { return a.Address().Compare(b.Address()) })
+	for _, k := range keys {
+		signature := k.Sign(digest)
+		all = append(all, signature[:]...)
+	}
+	return all
+}
+
+// rotation returns a message for keys and the present settings, without signatures. It has the next version of the
+// chain's keys.
+func (w *world) rotation(next keyring) *ledger.RotateMessage {
 	w.Helper()
+	m := &ledger.RotateMessage{
+		Processor: accountOf(next.processor), Listeners: signerSet(next.listeners),
+		Approvers: signerSet(next.approvers),
+	}
 	bridges, err := w.st.Bridges()
 	w.check(err)
-	for _, k := range slices.Concat(w.listeners[:quorum], []*ethsig.PrivateKey{w.processor}) {
-		m := ledger.RotateMessage{
-			Version: w.st.KeysVersion() + 1, Processor: w.genesis.Processor.Bridge, Listeners: w.genesis.Listeners,
-			Approvers: w.genesis.Approvers, Change: c,
-		}
-		for i := range bridges {
-			digest := m.Digest(testChain, &bridges[i].Config)
-			m.Signatures = append(m.Signatures,
-				ledger.RotateSignature{Bridge: bridges[i].Name, Signature: k.Sign(digest)})
-		}
-		if err := send(w.Context(), account{w, k}, m); err != nil {
-			return err
+	for _, b := range bridges {
+		m.Bridges = append(m.Bridges, b.Config)
+		m.Calls = append(m.Calls, ledger.RotateCall{Version: b.KeysVersion + 1})
+	}
+	return m
+}
+
+// twoGroups returns the processor and a quorum of the listeners.
+func (w *world) twoGroups() []*ethsig.PrivateKey {
+	return append(w.listeners[:quorum:quorum], w.processor)
+}
+
+// configure sends the contracts their calls, signed by these keys.
+func (w *world) configure(m *ledger.RotateMessage, by ...*ethsig.PrivateKey) {
+	w.Helper()
+	for i := range m.Bridges {
+		call := &ledger.SignedConfigureCall{Sets: m.Sets(i), Signatures: sign(m.Digest(testChain, i), by...)}
+		w.call(devchain.Key(0), &m.Bridges[i].Contract, 0, contract.Configure(call))
+	}
+	w.mine()
+}
+
+// tellChain sends the chain a message that two groups have signed.
+func (w *world) tellChain(m *ledger.RotateMessage) {
+	w.Helper()
+	for i := range m.Calls {
+		for _, k := range w.twoGroups() {
+			m.Calls[i].Signatures = append(m.Calls[i].Signatures, k.Sign(m.Digest(testChain, i)))
 		}
 	}
-	return nil
+	w.check(send(w.Context(), account{w, blockKey}, m))
 }
 
-func (w *world) deployFrom(origin contract.Origin, sets ledger.Sets) (d evm.Deployment) {
+// install takes a change through the delay of the contracts, and to the chain.
+func (w *world) install(m *ledger.RotateMessage) {
 	w.Helper()
-	var err error
-	w.mining(func() { d, err = w.client(devchain.Key(0)).DeployFrom(w.Context(), origin, sets) })
-	w.check(err)
-	return d
+	w.configure(m, w.twoGroups()...)
+	w.external.Skip(time.Duration(w.bridge().Delay) * time.Second)
+	w.configure(m, w.twoGroups()...)
+	w.tellChain(m)
 }
 
-// A further bridge begins at the present version of the keys, and gets a further token.
+// withApprovers returns the rotation that replaces the approvers.
+func (w *world) withApprovers(approvers ...*ethsig.PrivateKey) *ledger.RotateMessage {
+	return w.rotation(keyring{w.processor, w.listeners, approvers})
+}
+
+// A further bridge is added, and gets a further token.
 func TestAddBridgeAndToken(t *testing.T) {
 	w := newWorld(t)
 	w.settle(w.approvers...)
 	w.followState()
-	sets := w.st.Sets(w.bridge())
-	sets.Tokens = sets.Tokens[:1]
-	d := w.deployFrom(contract.Origin{Version: 2}, sets)
+	m := w.rotation(w.present())
+	m.Bridges = append(m.Bridges, ledger.Config{
+		Name: "base", ChainID: devchain.ChainID, PayGas: 300_000, FeeAccount: chain.PublicKey{5},
+		Assets: []ledger.Asset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
+	})
+	m.Calls = append(m.Calls, ledger.RotateCall{Version: 1})
+	d := w.deploy(m.Sets(1))
+	base := &m.Bridges[1]
+	base.Contract = d.Contract
+	base.Start = d.Block
 	c := w.clientOf(d.Contract, devchain.Key(0))
-	if _, err := c.CheckDeployment(t.Context(), d.Contract, d.Tx, contract.Origin{Version: 2}, sets); err != nil {
+	if _, err := c.CheckDeployment(t.Context(), d.Contract, d.Tx, m.Sets(1)); err != nil {
 		t.Error(err)
 	}
-	if _, err := c.CheckDeployment(t.Context(), d.Contract, d.Tx, contract.Origin{Version: 3}, sets); err == nil {
+	if _, err := c.CheckDeployment(t.Context(), d.Contract, d.Tx, m.Sets(0)); err == nil {
 		t.Error("another deployment is accepted")
 	}
-	base := ledger.Config{
-		Name: "base", ChainID: devchain.ChainID, Contract: d.Contract, Start: d.Block, PayGas: 300_000,
-		FeeAccount: chain.PublicKey{5}, Assets: []ledger.Asset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
-	}
-	token := []ledger.Asset{{Asset: "USD", Token: devchain.Token, MinWithdraw: chain.NewAmount(1)}}
-	w.check(w.change(&ledger.Change{New: base}))
-	w.check(w.change(&ledger.Change{Bridge: "base", Assets: token}))
-	for want, bad := range map[string]*ledger.Change{
-		"can only become closed": {Bridge: testBridge, Deposits: ledger.DepositsOpen},
-		"appears twice":          {Bridge: testBridge, Assets: token},
-		"want either":            {Bridge: testBridge}, "no bridge": {Bridge: "none", Assets: token},
-	} {
-		if err := w.change(bad); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
-		}
-	}
+	w.install(m)
+	m = w.rotation(w.present())
+	m.Bridges[1].Assets = append(m.Bridges[1].Assets,
+		ledger.Asset{Asset: "USD", Token: devchain.Token, MinWithdraw: chain.NewAmount(1)})
+	w.install(m)
 	w.settle(w.approvers...)
 
-	ledger.SetBridges(w.genesis, base) // new roles are for this one
-	work := func() {
-		for range 3 {
-			for i := range listeners {
-				w.try(w.role("listener", w.listeners[i]))
-				w.try(w.role("approver", w.approvers[i]))
-			}
-			w.try(w.role("submitter", devchain.Key(3)))
-			w.mine()
-		}
-	}
-	work()
+	ledger.SetBridges(w.genesis, *base) // new roles are for this one
 	var err error
 	w.mining(func() { _, err = c.Deposit(t.Context(), accountOf(w.user), devchain.Token, chain.NewAmount(50)) })
 	w.check(err)
-	work()
+	w.mine()
+	w.listen()
 	w.must(w.user,
 		ledger.WithdrawMessage{Bridge: "base", To: w.user.Address(), Asset: "USD", Amount: chain.NewAmount(20)})
-	work()
+	w.submit()
 	if in, out := w.balance(w.user, "USD"), w.held(devchain.Token, w.user.Address()); in != "30" || out != "20" {
 		t.Errorf("the user has %s on the chain, and %s outside", in, out)
 	}
 }
 
-// passDelay lets an hour pass on both chains, and the pending keys take effect on the baton chain.
-func (w *world) passDelay() {
-	w.Helper()
-	w.nowMs = w.st.TimeMs() + time.Hour.Milliseconds()
-	w.must(w.processor, ledger.ActivateKeysMessage{})
-	w.external.Skip(time.Hour)
-	w.mine()
-}
-
-// A limit and the delay change after the old delay. The order of the first change keeps its own limit, although the
-// chain has made a second one before the contract has got it.
 func TestChangeLimitAndDelay(t *testing.T) {
 	w := newLimitedWorld(t)
-	limit := func(asset string, n uint64) *ledger.Change {
-		limits := []ledger.Limit{{Asset: asset, Limit: chain.NewAmount(n)}}
-		return &ledger.Change{Bridge: testBridge, Limits: limits}
-	}
-	for want, bad := range map[string]*ledger.Change{
-		"has this limit already": limit("ETH", 100), "is no asset": limit("GOLD", 1),
-		"delay is the present one": {Delay: 3600}, "at most 2592000": {Delay: 1 << 31},
-	} {
-		if err := w.change(bad); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
-		}
-	}
-	w.check(w.change(limit("ETH", 200)))
-	w.passDelay()
-	second := limit("ETH", 300)
-	second.Delay = 60
-	w.check(w.change(second))
-	w.passDelay()
-	for range 2 {
-		w.submit()
-		w.external.Skip(time.Hour)
-		w.mine()
-		w.settle(w.approvers...)
-	}
+	m := w.rotation(w.present())
+	m.Bridges[0].Assets[0].Limit = chain.NewAmount(300)
+	m.Bridges[0].Delay = 60
+	w.install(m)
 	to := ethsig.Address{1}
 	w.withdraw(to, "ETH", 300)
 	w.settle(w.approvers...)
@@ -163,38 +177,35 @@ func TestChangeLimitAndDelay(t *testing.T) {
 	}
 }
 
-func TestRemoveLimit(t *testing.T) {
-	w := newLimitedWorld(t)
-	w.check(w.change(&ledger.Change{Bridge: testBridge, Limits: []ledger.Limit{{Asset: "ETH"}}}))
-	w.submit()
-	w.passDelay()
-	w.settle(w.approvers...)
-	to := ethsig.Address{1}
-	w.withdraw(to, "ETH", 500)
-	w.submit()
-	if held := w.held(ethsig.Address{}, to); held != "500" {
-		t.Errorf("the receiver has %s at once", held)
-	}
-}
-
-// A closed bridge takes no deposits. It still gets new keys, and pays.
+// A closed bridge takes no deposits, and still pays.
 func TestClosedBridge(t *testing.T) {
 	w := newWorld(t)
 	w.depositFor(0, w.user, 100)
-	w.check(w.change(&ledger.Change{Bridge: testBridge, Deposits: ledger.DepositsClosed}))
-	w.approvers = []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61)}
-	w.genesis.Approvers = signerSet(w.approvers)
-	w.check(w.change(nil))
-	w.settle(w.approvers...)
-	w.depositFor(0, w.user, 5)
-	w.must(w.user, ethWithdrawal(w.user, 30))
-	w.settle(w.approvers...)
-	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "70"})
-
-	w.check(w.change(&ledger.Change{Bridge: testBridge, Deposits: ledger.DepositsOpen}))
-	w.settle(w.approvers...)
-	w.depositFor(0, w.user, 5)
-	w.settle(w.approvers...)
-	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "75"})
+	for _, step := range []struct {
+		closed bool
+		want   string
+	}{{true, "70"}, {false, "45"}} {
+		m := w.rotation(w.present())
+		m.Bridges[0].Closed = step.closed
+		w.install(m)
+		w.depositFor(0, w.user, 5)
+		w.listen()
+		w.must(w.user, ethWithdrawal(w.user, 30))
+		w.settle(w.approvers...)
+		w.wantBalances(map[*ethsig.PrivateKey]string{w.user: step.want})
+	}
 	w.wantExact()
+}
+
+// Two groups replace listeners whose keys are lost, so that nobody has attested the new keys.
+func TestReplaceLostListeners(t *testing.T) {
+	w := newWorld(t)
+	w.depositFor(0, w.user, 100)
+	fresh := []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61)}
+	m := w.rotation(keyring{w.processor, fresh, w.approvers})
+	w.listeners = w.approvers // for twoGroups
+	w.install(m)
+	w.listeners = fresh
+	w.settle()
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "100"})
 }

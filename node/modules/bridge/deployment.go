@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -13,8 +14,8 @@ import (
 type Deployment struct {
 	// Bridge gets its Contract and Start from Create. A zero FeeAccount means the processor's account.
 	Bridge ledger.Config
-	// Create creates the contract with these sets, and returns its address and the block in which it is.
-	Create func(chainID string, sets ledger.Sets) (contract ethsig.Address, start uint64, err error)
+	// Create creates the contract with these sets.
+	Create func(sets ledger.Sets) (evm.Deployment, error)
 }
 
 // Name returns the name of the bridge.
@@ -36,6 +37,8 @@ func (d Deployment) Deploy(g *chain.Genesis) (contract ethsig.Address, start uin
 		return contract, 0, fmt.Errorf("the genesis has no bridge %s", d.Name())
 	}
 	b := ledger.Bridges(g).Bridge(d.Name())
-	b.Contract, b.Start, err = d.Create(g.ChainID, sets)
+	created, err := d.Create(sets)
+	b.Contract = created.Contract
+	b.Start = created.Block
 	return b.Contract, b.Start, err
 }

@@ -9,27 +9,33 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// Without the stop, a thief moves an invented credit away before it is taken back.
+// If approvers sign during a shortfall, an invented credit leaves as soon as the histories agree again.
 func TestResolveInventedDeposit_Mutation(t *testing.T) {
 	w := newWorld(t)
-	w.ex.Break(ledger.FaultMovesWhileStopped)
-	w.settle(w.approvers...)
-	w.inventFor(w.user, 5)
-	w.watch(w.approvers...)
-	if err := w.transfer(w.user, w.processor, 5); err != nil || !w.bridge().Diverged {
-		t.Errorf("without the rule: %v", err)
+	w.changeLink = func(l *Link) { l.faults = faults{FaultPayInShortfall} }
+	if got := w.spendInventedCredit(testKey(t, 70), testKey(t, 71)); got != "90" {
+		t.Errorf("the thief has %s without the rule", got)
 	}
 }
 
-// Without the third group, stolen keys undo a true deposit.
+// If a dropped payment stays paid, lying listeners get the amount of a user's withdrawal.
+func TestResolveInventedPayment_Mutation(t *testing.T) {
+	w := newWorld(t)
+	w.ex.Break(ledger.FaultPaidStays)
+	thief := testKey(t, 70)
+	if got := w.swapAWithdrawal(thief); got != "0" || w.balance(thief, "ETH") != "30" {
+		t.Errorf("without the rule the user has received %s, and the thief has %s", got, w.balance(thief, "ETH"))
+	}
+}
+
+// Without the third group, stolen keys burn a true deposit.
 func TestResolveNeedsAllGroups_Mutation(t *testing.T) {
 	w := newWorld(t)
 	w.ex.Break(ledger.FaultTwoGroupsResolve)
 	w.depositFor(0, w.user, 100)
 	w.settle(w.approvers...)
-	m := w.propose(w.user)[0]
-	m.Keep--
-	m.Take = ethOf(w.user, 100)
+	m := w.vote(ethOf(w.user, 100))
+	m.From = 1
 	for _, k := range append(w.approvers[:quorum:quorum], w.processor) {
 		w.must(k, m)
 	}
@@ -38,25 +44,19 @@ func TestResolveNeedsAllGroups_Mutation(t *testing.T) {
 	}
 }
 
-// Without the bound, a small loss is a reason to take everything.
-func TestListTakesOnlyTheLoss_Mutation(t *testing.T) {
+// Without the bound, a small loss is a reason to burn everything.
+func TestListBurnsOnlyTheShortfall_Mutation(t *testing.T) {
 	w := newLimitedWorld(t)
-	w.ex.Break(ledger.FaultTakeMore)
-	w.takeAllForALoss()
+	w.ex.Break(ledger.FaultBurnMore)
+	w.burnAllForALoss()
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: ""})
 }
 
-// Without the comparison a theft stops nothing, and without the marks a withdrawal stays open for ever.
+// Without the marks a withdrawal stays open for ever.
 func TestUnorderedPayment_Mutation(t *testing.T) {
 	w := newLimitedWorld(t)
-	w.ex.Break(ledger.FaultAnyPayment)
-	w.steal(1, 50)
-	if w.settle(); w.bridge().Stopped() {
-		t.Error("the bridge stops without the rule")
-	}
-	w = newLimitedWorld(t)
 	w.ex.Break(ledger.FaultUsedNumber)
-	w.takeAllForALoss()
+	w.burnAllForALoss()
 	w.must(w.user, ethWithdrawal(w.user, 10))
 	if w.submit(); w.held(ethsig.Address{}, w.user.Address()) != "0" {
 		t.Error("the withdrawal is paid without the rule")

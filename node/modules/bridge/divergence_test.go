@@ -2,25 +2,18 @@ package bridge
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"crypto/ed25519"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"iter"
 	"math/big"
 	"net/http"
 	"net/http/httptest"
 	"slices"
-	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
@@ -37,55 +30,21 @@ func (w *world) check(err error) {
 	}
 }
 
-// BridgeCount and UnprovenState implement [AuditedNode].
-func (w *world) BridgeCount(ctx context.Context, name string) (api.BridgeCount, error) {
-	b, err := w.st.Bridge(name)
-	w.check(err)
-	return CountBridge(ctx, w.st, b)
+// audited is the [AuditedNode] of a world.
+type audited struct{ *Reader }
+
+func (a audited) Bridges(ctx context.Context) (api.Bridges, error) {
+	return a.Reader.Bridges(ctx, true)
 }
 
-func (w *world) UnprovenState(_ context.Context, key []byte) (client.StateEntry, error) {
-	value, _, err := w.st.Map().Get(key)
-	return client.StateEntry{Value: value}, err
-}
-
-// accounts implements [Accounts].
-type accounts struct{ *world }
-
-func (w accounts) Withdrawals(ctx context.Context, name string, q api.WithdrawalQuery) (api.Withdrawals, error) {
-	return w.world.Withdrawals(ctx, name, q, false)
-}
-
-func (w accounts) Account(_ context.Context, key ed25519.PublicKey) (client.Account, error) {
-	a, err := w.st.Account(chain.PublicKey(key))
-	return client.Account{Balances: a.Balances}, err
-}
-
-func (w accounts) AppEvents(_ context.Context, from block.Height, _ client.AppFilter,
-) iter.Seq2[*api.BlockEvents, error] {
-	return func(yield func(*api.BlockEvents, error) bool) {
-		out := &api.BlockEvents{Height: w.st.Height()}
-		for h := from; h <= out.Height; h++ {
-			events, kept := w.events[h]
-			if !kept {
-				yield(nil, api.NotFound("pruned"))
-				return
-			}
-			for _, e := range cmp.Or(events, &block.Events{}).List {
-				out.Events = append(out.Events, api.TxEvent{AppEvent: api.AppEvent{Type: e.Type, Fields: e.Fields}})
-			}
-		}
-		yield(out, nil)
-	}
+func (a audited) Withdrawal(ctx context.Context, name string, id uint64) (api.Withdrawal, error) {
+	return a.Reader.Withdrawal(ctx, name, id, true)
 }
 
 func (w *world) audit() *Audit {
 	w.Helper()
-	finality := w.finality
-	w.finality = "latest"
-	c := w.clientOf(w.bridge().Contract, nil)
-	w.finality = finality
-	a, err := NewAudit(w.Context(), w, testBridge, c)
+	node := audited{&Reader{node: w, payments: &paymentSigner{PrivateKey: w.processor}}}
+	a, err := NewAudit(w.Context(), node, testBridge, w.client(nil))
 	w.check(err)
 	return a
 }
@@ -124,55 +83,56 @@ func (w *world) transfer(from, to *ethsig.PrivateKey, amount uint64) error {
 	return err
 }
 
-// watch has the disputer of each key do a step.
-func (w *world) watch(keys ...*ethsig.PrivateKey) {
-	w.Helper()
-	for _, k := range keys {
-		role := "approver"
-		if slices.Contains(w.listeners, k) {
-			role = "listener"
-		}
-		l := w.roles(role, k).loops[1]
-		if err := w.step(l); !errors.Is(err, ErrDiverged) {
-			w.check(err)
-		}
-	}
-}
-
-func (w *world) propose(loss *ethsig.PrivateKey) []ledger.ResolveMessage {
-	w.Helper()
-	votes, err := w.audit().Propose(w.Context(), accounts{w}, accountOf(loss))
-	w.check(err)
-	return votes
-}
-
 // groupKeys returns a quorum of each group.
 func (w *world) groupKeys() [][]*ethsig.PrivateKey {
 	return [][]*ethsig.PrivateKey{w.listeners[:quorum], w.approvers[:quorum], {w.processor}}
 }
 
-// decide has all groups vote.
-func (w *world) decide(m ledger.ResolveMessage) {
+// vote returns a vote that drops the events that the contract does not have, and burns a list.
+func (w *world) vote(burn ...ledger.Burn) ledger.ResolveMessage {
 	w.Helper()
+	b := w.bridge()
+	m := ledger.ResolveMessage{Bridge: testBridge, Resolutions: b.Resolutions, Burn: burn}
+	c := w.client(nil)
+	for id := b.Events; id > 0; id-- {
+		own, err := w.st.ProgressAfter(testBridge, id)
+		w.check(err)
+		history, err := c.History(w.Context(), id, b.Start)
+		w.check(err)
+		if history.Hash == own.History {
+			if m.From > 0 {
+				m.History = own.History
+			}
+			break
+		}
+		m.From = id
+	}
+	return m
+}
+
+// resolve has all groups decide a [world.vote].
+func (w *world) resolve(burn ...ledger.Burn) {
+	w.Helper()
+	m := w.vote(burn...)
 	for _, k := range slices.Concat(w.groupKeys()...) {
 		w.must(k, m)
 	}
-	w.watch(slices.Concat(w.listeners, w.approvers)...)
 }
 
-// resolve decides the votes of a proposal. The roles work between them.
-func (w *world) resolve(loss *ethsig.PrivateKey) {
+// listen lets the listeners attest the contract's final events.
+func (w *world) listen() {
 	w.Helper()
-	for i, m := range w.propose(loss) {
-		if i > 0 && !w.bridge().Diverged {
-			w.settle(w.approvers...)
-		}
-		w.decide(m)
+	for _, k := range w.listeners {
+		w.try(w.role("listener", k))
 	}
 }
 
-func ethOf(of *ethsig.PrivateKey, amount uint64) []ledger.Holding {
-	return []ledger.Holding{{Account: accountOf(of), Asset: "ETH", Amount: chain.NewAmount(amount)}}
+func ethOf(of *ethsig.PrivateKey, amount uint64) ledger.Burn {
+	return ledger.Burn{Account: accountOf(of), Asset: "ETH", Amount: chain.NewAmount(amount)}
+}
+
+func ethIn(withdrawal, amount uint64) ledger.Burn {
+	return ledger.Burn{Withdrawal: withdrawal, Asset: "ETH", Amount: chain.NewAmount(amount)}
 }
 
 func (w *world) guardState() evm.GuardState {
@@ -215,8 +175,8 @@ func (w *world) wantBalances(want map[*ethsig.PrivateKey]string) {
 
 func (w *world) wantExact() {
 	w.Helper()
-	if a := w.audit(); !a.Backed || a.Assets[0].Held != a.Assets[0].Accounts || w.bridge().Stopped() {
-		w.Errorf("%+v, %+v", a, w.bridge().Divergence)
+	if a := w.audit(); a.Assets[0].Surplus != "0" || w.bridge().Stopped() {
+		w.Errorf("%+v, %+v", a, w.bridge().Progress)
 	}
 }
 
@@ -224,50 +184,39 @@ func ethWithdrawal(of *ethsig.PrivateKey, amount uint64) ledger.WithdrawMessage 
 	return ledger.WithdrawMessage{Bridge: testBridge, To: of.Address(), Asset: "ETH", Amount: chain.NewAmount(amount)}
 }
 
-// The credit of stolen listener keys is in the thief's account, in a withdrawal and with a helper. All of it is taken
-// back, and nobody else loses anything.
-func TestResolveInventedDeposit(t *testing.T) {
-	w := newWorld(t)
-	thief, helper, fund := testKey(t, 70), testKey(t, 71), testKey(t, 72)
+// spendInventedCredit has a thief withdraw 90 of an invented credit of 1000, and give 500 to a helper. Then the groups
+// drop the event. It returns what the thief has received after all roles have worked.
+func (w *world) spendInventedCredit(thief, helper *ethsig.PrivateKey) string {
+	w.Helper()
 	w.depositFor(0, w.user, 100)
-	w.depositFor(0, fund, 20)
-	w.settle(w.approvers...)
+	w.settle()
 	w.inventFor(thief, 1000)
 	w.must(thief, ethWithdrawal(thief, 90))
 	w.check(w.transfer(thief, helper, 500))
-	w.must(helper, ethWithdrawal(helper, 50))
 	w.depositFor(0, w.user, 7)
+	w.resolve()
+	w.listen()
+	w.submit()
+	return w.held(ethsig.Address{}, thief.Address())
+}
 
-	if w.watch(w.approvers[0], w.listeners[2]); w.bridge().Stopped() {
-		t.Fatal("one of each group has stopped the bridge")
+// An invented credit cannot leave before it is burnt, wherever it is. Nobody else loses anything.
+func TestResolveInventedDeposit(t *testing.T) {
+	w := newWorld(t)
+	thief, helper := testKey(t, 70), testKey(t, 71)
+	if got := w.spendInventedCredit(thief, helper); got != "0" || w.audit().Assets[0].Surplus != "-1000" {
+		t.Fatalf("the thief has %s: %+v", got, w.audit())
 	}
-	w.watch(w.approvers[1])
-	for _, err := range []error{
-		send(t.Context(), account{w, w.user}, ethWithdrawal(w.user, 1)), w.transfer(helper, thief, 1),
-	} {
-		if err == nil {
-			t.Error("the asset moves during a divergence")
-		}
+	w.resolve(ethOf(thief, 410), ethOf(helper, 500))
+	if w.submit(); !w.bridge().Stopped() {
+		t.Error("the bridge pays while a withdrawal has a part of the credit")
 	}
-	w.watch(w.approvers[:quorum]...)
-	w.try(w.role("submitter", devchain.Key(3)))
-	w.mine()
-	if g := w.guardState(); g.Pauses > 0 {
-		t.Error("a group has used up its pause")
-	}
-	a := w.audit()
-	if d := a.Divergence; a.Backed || d == nil || d.Common != 3 || len(d.OnChain) != 1 || len(d.OnContract) != 1 ||
-		!slices.Equal(d.OnChain[0].Listeners, []ethsig.Address{w.listeners[0].Address(), w.listeners[1].Address()}) ||
-		a.Assets[0].Missing != "1000" {
-		t.Fatalf("%+v %+v", a, d)
-	}
-
-	w.resolve(fund)
+	w.resolve(ethIn(1, 90))
 	w.settle(w.approvers...)
-	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "107", fund: "20", thief: "", helper: ""})
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "107", thief: "", helper: ""})
 	w.wantExact()
-	if a, b := w.held(ethsig.Address{}, thief.Address()), w.held(ethsig.Address{}, helper.Address()); a+b != "00" {
-		t.Errorf("the thief has %s, and the helper %s", a, b)
+	if got := w.held(ethsig.Address{}, thief.Address()); got != "0" {
+		t.Errorf("the thief has %s", got)
 	}
 }
 
@@ -279,43 +228,23 @@ func (w *world) forkAfterSpending(shop *ethsig.PrivateKey, forget bool) {
 	w.depositFor(0, w.user, 100)
 	w.settle(w.approvers...)
 	w.check(w.transfer(w.user, shop, 60))
-	w.check(w.external.Reorg(w.head()-before, forget))
+	w.external.Reorg(w.head()-before, forget)
 	w.mine()
-	w.watch(w.listeners...)
 }
 
-// The voters spare the shop, and the loss account has too little.
-// Nothing is paid until a deposit to it covers the rest.
+// The voters spare the shop, and cover its part by a deposit of their own.
 func TestResolveLostDeposit(t *testing.T) {
 	w := newWorld(t)
 	shop, fund := testKey(t, 70), testKey(t, 72)
-	w.depositFor(1, fund, 25)
 	w.forkAfterSpending(shop, true)
-	m := w.propose(fund)[0]
-	m.Take = slices.Concat(ethOf(w.user, 40), ethOf(fund, 25))
-	w.decide(m)
-	if b := w.bridge(); b.Diverged || b.Missing["ETH"].String() != "35" || w.audit().Assets[0].Missing != "35" {
-		t.Fatalf("%+v", b.Divergence)
+	w.resolve(ethOf(w.user, 40))
+	if got := w.bridge().Shortfalls[0]; got != chain.NewAmount(60) {
+		t.Fatalf("the shortfall is %s", got)
 	}
-	if err := send(t.Context(), account{w, shop}, ethWithdrawal(shop, 10)); err == nil {
-		t.Error("a withdrawal while the contract holds too little")
-	}
-	w.depositFor(1, fund, 40)
-	w.settle(w.approvers...)
+	w.depositFor(1, fund, 65)
+	w.listen()
+	w.resolve(ethOf(fund, 65))
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "", shop: "60", fund: "5"})
-	w.wantExact()
-}
-
-// A deposit that a fork moves behind another one counts once, and costs nobody anything.
-func TestResolveMovedDeposit(t *testing.T) {
-	w := newWorld(t)
-	shop, fund := testKey(t, 70), testKey(t, 72)
-	w.forkAfterSpending(shop, true)
-	w.depositFor(1, fund, 25)
-	w.depositFor(0, w.user, 100)
-	w.resolve(fund)
-	w.settle(w.approvers...)
-	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "40", shop: "60", fund: "25"})
 	w.wantExact()
 }
 
@@ -326,48 +255,55 @@ func TestForkWithTheSameEvents(t *testing.T) {
 	w.wantExact()
 }
 
-// Lying listeners report a payment that was never made. The withdrawal is open again, and is paid.
-func TestResolveInventedPayment(t *testing.T) {
-	w := newWorld(t)
+// swapAWithdrawal has lying listeners report the payment of a user's withdrawal, and invent a deposit of that amount
+// for a thief. The groups drop both events, and list the thief. It returns what the user receives.
+func (w *world) swapAWithdrawal(thief *ethsig.PrivateKey) string {
+	w.Helper()
 	w.depositFor(0, w.user, 100)
-	w.settle(w.approvers...)
+	w.settle()
 	w.must(w.user, ethWithdrawal(w.user, 30))
 	w.lie(ledger.Event{
 		Kind: ledger.KindDone, Withdrawal: 1, Paid: true, To: w.user.Address(), Amount: chain.NewAmount(30),
 	})
-	w.watch(w.approvers...)
-	w.resolve(testKey(t, 72))
+	w.inventFor(thief, 30)
+	w.resolve(ethOf(thief, 30))
 	w.settle(w.approvers...)
-	if got := w.held(ethsig.Address{}, w.user.Address()); got != "30" {
+	return w.held(ethsig.Address{}, w.user.Address())
+}
+
+func TestResolveInventedPayment(t *testing.T) {
+	w := newWorld(t)
+	thief := testKey(t, 70)
+	if got := w.swapAWithdrawal(thief); got != "30" {
 		t.Errorf("the user has received %s", got)
 	}
+	w.wantBalances(map[*ethsig.PrivateKey]string{thief: ""})
 	w.wantExact()
 }
 
-// Two groups decide nothing, votes for different things do not add up, and a vote is for one history.
+// Two groups decide nothing, and votes for different things do not add up.
 func TestResolveNeedsAllGroups(t *testing.T) {
 	w := newWorld(t)
-	w.settle(w.approvers...)
+	w.settle()
 	w.inventFor(w.user, 5)
-	m := w.propose(w.user)[0]
-	other := w.propose(w.processor)[0]
-	for _, k := range slices.Concat(w.listeners, w.approvers) {
-		w.must(k, m)
-	}
-	w.must(w.processor, other)
-	if w.bridge().Resolutions != 0 {
-		t.Fatal("resolved without the third group")
-	}
-	w.inventFor(w.user, 5)
-	for key, want := range map[*ethsig.PrivateKey]string{w.user: "not a bridge signer", w.processor: "has changed"} {
-		if err := send(t.Context(), account{w, key}, m); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+	for honest := range 3 {
+		for i, group := range w.groupKeys() {
+			m := w.vote(ethOf(w.user, uint64(1+honest)))
+			if i == honest {
+				m.Burn = nil
+			}
+			for _, k := range group {
+				w.must(k, m)
+			}
+		}
+		if w.bridge().Resolutions != 0 {
+			t.Fatalf("resolved without group %d", honest)
 		}
 	}
 }
 
-// The stop of one bridge, or an outage of its provider, leaves the assets of another one alone.
-func TestDivergenceOfAnotherBridge(t *testing.T) {
+// A shortfall of one bridge leaves another one alone.
+func TestShortfallOfAnotherBridge(t *testing.T) {
 	w := newWorld(t, ledger.Config{
 		Name: "base", ChainID: devchain.ChainID, Contract: ethsig.Address{7}, PayGas: 300_000,
 		FeeAccount: chain.PublicKey{5},
@@ -381,28 +317,13 @@ func TestDivergenceOfAnotherBridge(t *testing.T) {
 	for i := range quorum {
 		w.must(w.listeners[i], ledger.AttestMessage{Bridge: "base", Events: []ledger.Event{lie}})
 	}
-	for i := range quorum {
-		w.must(w.approvers[i], ledger.DisputeMessage{Bridge: "base", Diverged: true})
-	}
-	sale := fmt.Appendf(nil, `{"type":"transfer","to":"%s","asset":"BASE","amount":"1"}`, accountOf(w.processor))
-	if _, err := (account{w, w.user}).Send(t.Context(), sale); err == nil ||
-		!strings.Contains(err.Error(), "divergence") {
-		t.Errorf("a sale of the invented asset: %v", err)
+	for _, k := range slices.Concat(w.groupKeys()...) {
+		w.must(k, ledger.ResolveMessage{Bridge: "base", From: 1})
 	}
 	w.must(w.user, ethWithdrawal(w.user, 90))
 	w.settle(w.approvers...)
-	if got := w.held(ethsig.Address{}, w.user.Address()); got != "90" {
-		t.Errorf("the user has received %s", got)
-	}
-}
-
-// An audit finds a balance that the supply does not have.
-func TestAuditCountsAccounts(t *testing.T) {
-	w := newWorld(t)
-	w.depositFor(0, w.user, 100)
-	w.settle(w.approvers...)
-	w.forge(w.user, testKey(t, 66))
-	if a := w.audit(); a.Backed || a.Assets[0].Supply != "100" || a.Assets[0].Missing != "100" {
-		t.Errorf("%+v", a)
+	base, err := w.st.Bridge("base")
+	if got := w.held(ethsig.Address{}, w.user.Address()); got != "90" || err != nil || !base.Stopped() {
+		t.Errorf("the user has received %s: %+v, %v", got, base, err)
 	}
 }

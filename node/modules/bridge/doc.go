@@ -13,7 +13,7 @@
 //
 // An approver trusts no other node (PROTOCOL B6). It signs only while the running hash of the contract's events, from
 // its own provider, is the one in its own state of the chain. So invented deposits cannot be withdrawn. If the hashes
-// differ, listeners and approvers stop, baton_bridge_diverged is 1, and two of three groups decide (B20 to B22).
+// differ, listeners and approvers stop, baton_bridge_diverged is 1, and all three groups decide (B19, B20).
 //
 // # Parts
 //

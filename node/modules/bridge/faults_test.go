@@ -43,12 +43,3 @@ func TestInventedStateIsNotApproved_Mutation(t *testing.T) {
 		t.Errorf("the thief has %s without the rule", stolen)
 	}
 }
-
-// In the order of the ids, a withdrawal waits for the whole flood before it.
-func TestFloodDelaysNobody_Mutation(t *testing.T) {
-	w := newWorld(t)
-	w.changeLink = func(l *Link) { l.faults = faults{FaultOldestFirst} }
-	if paid := w.payBehindFlood(); paid != "0" {
-		t.Errorf("the receiver has %s without the rule", paid)
-	}
-}

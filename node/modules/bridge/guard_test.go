@@ -3,6 +3,7 @@ package bridge
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -42,35 +43,30 @@ func (w *world) submit() {
 	}
 }
 
-// watchContract does a step of a watcher, and returns its metrics.
+// watchContract does a step of a new watcher, and returns its metrics of ETH and of the contract.
 func (w *world) watchContract() map[string]float64 {
 	w.Helper()
-	return w.watchAs("listener", w.listeners[0])
-}
-
-func (w *world) watchAs(role string, key *ethsig.PrivateKey) map[string]float64 {
-	w.Helper()
-	loops := w.roles(role, key).loops
-	l := loops[len(loops)-1]
-	l.link.Poll = 0 // this node has caught up
-	w.try(l)
-	metrics := map[string]float64{}
-	if surplus := l.step.(*watcher).surplus.Load(); surplus != nil {
-		metrics["bridge_surplus"] = (*surplus)["ETH"]
+	l := w.roles("submitter", devchain.Key(3)).loops[1]
+	if err := w.step(l); !errors.Is(err, ErrShortfall) {
+		w.check(err)
 	}
-	l.step.(*watcher).collect(func(name, _ string, v float64, _ string) { metrics[name] = v })
+	metrics := map[string]float64{}
+	l.step.(*watcher).collect(func(name, _ string, v float64, _ string, labels ...string) {
+		if !slices.Contains(labels, "TOK") {
+			metrics[name] = v
+		}
+	})
 	return metrics
 }
 
-func (w *world) voteTo(action ledger.EmergencyAction, keys ...*ethsig.PrivateKey) {
+// guard sends the contract an action that these keys have signed.
+func (w *world) guard(action ledger.EmergencyAction, keys ...*ethsig.PrivateKey) {
 	w.Helper()
-	g, err := w.client(nil).GuardState(w.Context())
-	if err != nil {
-		w.Fatal(err)
-	}
-	for _, k := range keys {
-		w.must(k, w.bridge().EmergencyVote(testChain, action, g.Round(action), k))
-	}
+	g := w.guardState()
+	b := w.bridge()
+	signatures := sign(b.Domain(testChain).Guard(action, g.Round(action)), keys...)
+	w.call(devchain.Key(0), &b.Contract, 0, contract.Guard(action, signatures))
+	w.mine()
 }
 
 func TestLargePaymentsWait(t *testing.T) {
@@ -82,7 +78,7 @@ func TestLargePaymentsWait(t *testing.T) {
 	if held := w.held(ethsig.Address{}, to); held != "30" || w.watchContract()["bridge_held_seconds"] == 0 {
 		t.Fatalf("the receiver has %s, metrics %v", held, w.watchContract())
 	}
-	w.voteTo(ledger.EmergencyStop, w.processor)
+	w.guard(ledger.EmergencyStop, w.processor)
 	w.settle(w.approvers...)
 	if have := w.balance(w.user, "ETH"); have != "970" {
 		t.Errorf("the user has %s after the stop", have)
@@ -101,194 +97,65 @@ func TestDuePaymentIsStillReported(t *testing.T) {
 	w := newLimitedWorld(t)
 	w.withdraw(ethsig.Address{1}, "ETH", 500)
 	w.submit()
-	w.voteTo(ledger.EmergencyPause, w.processor)
+	w.guard(ledger.EmergencyPause, w.processor)
 	w.submit()
 	w.external.Skip(2 * time.Hour)
 	w.mine()
 	if w.watchContract()["bridge_held_seconds"] == 0 {
 		t.Error("no alarm for a payment that is made when the pause ends")
 	}
-	w.voteTo(ledger.EmergencyResume, w.processor, w.approvers[0], w.approvers[1])
+	w.external.Skip(25 * time.Hour)
+	w.mine()
 	w.settle(w.approvers...)
 	if w.watchContract()["bridge_held_seconds"] != 0 {
 		t.Error("an alarm after the payment")
 	}
 }
 
-// Orders of a thief raise an alarm of their own, also while honest ones wait.
-func TestForeignOrders(t *testing.T) {
-	w := newLimitedWorld(t)
-	loops := w.roles("submitter", devchain.Key(3)).loops
-	l := loops[len(loops)-1]
-	expect := func(when string, want int64) {
-		t.Helper()
-		w.external.Skip(time.Second)
-		w.try(l)
-		if got := l.step.(*watcher).foreign.Load(); got != want {
-			t.Errorf("%s: %d foreign signed calls, want %d", when, got, want)
-		}
-	}
-	w.withdraw(ethsig.Address{1}, "ETH", 500)
-	w.rotate(testKey(t, 60), testKey(t, 61))
-	w.submit()
-	expect("honest signed calls", 0)
-	if waiting := l.step.(*watcher).waiting; len(waiting.Payments) != 1 || len(waiting.Sets) != 1 {
-		t.Fatalf("%+v", waiting)
-	}
-	honest := w.st
-	w.withdraw(ethsig.Address{2}, "ETH", 400)
-	w.submit()
-	w.st = honest
-	expect("a payment without a withdrawal", 1)
-	w.withdraw(ethsig.Address{3}, "ETH", 400)
-	expect("a payment to another receiver", 1)
-	w.rotateDirectly(testKey(t, 62), testKey(t, 63))
-	expect("and other keys", 2)
-	w.voteTo(ledger.EmergencyStop, w.processor)
-	w.submit()
-	w.rotateDirectly(w.approvers...)
-	expect("stopped and taken back", 0)
-}
-
-// rotateDirectly sends the contract a signed call for other approvers, without the chain.
-func (w *world) rotateDirectly(approvers ...*ethsig.PrivateKey) {
-	w.Helper()
-	c := w.client(devchain.Key(0))
-	keys, err := c.Keys(w.Context())
-	if err != nil {
-		w.Fatal(err)
-	}
-	next := *w.genesis
-	next.Approvers = chain.SignerSet{Quorum: quorum}
-	for _, k := range approvers {
-		next.Approvers.PublicKeys = append(next.Approvers.PublicKeys, chain.EVMAccount(k.Address()))
-	}
-	m := ledger.RotateMessage{
-		Version: keys.Version + 1, Processor: next.Processor.Bridge,
-		Listeners: next.Listeners, Approvers: next.Approvers,
-	}
-	o := m.Call(ledger.Bridges(&next).Bridge(testBridge))
-	digest := m.Digest(testChain, ledger.Bridges(&next).Bridge(testBridge))
-	by := []*ethsig.PrivateKey{w.processor, w.listeners[0], w.listeners[1]}
-	slices.SortFunc(by, func(a, b *ethsig.PrivateKey) int { return a.Address().Compare(b.Address()) })
-	for _, k := range by {
-		signature := k.Sign(digest)
-		o.Signatures = append(o.Signatures, signature[:]...)
-	}
-	w.mining(func() { _, err = c.Call(w.Context(), contract.Configure(o)) })
-	if err != nil {
-		w.Fatal(err)
-	}
-	w.mine()
-}
-
-// A thief uses a version up in the contract, so that its vote for that version is never announced there.
-func TestKeysThatWaitOnlyOnTheChain(t *testing.T) {
-	w := newLimitedWorld(t)
-	w.rotateDirectly(w.approvers...)
-	w.check(w.change(&ledger.Change{Delay: 1}))
-	if m := w.watchAs("submitter", devchain.Key(3)); m["bridge_keys_differ"] != 1 || m["bridge_new_keys_seconds"] == 0 {
-		t.Error(m)
-	}
-}
-
-// The chains can come to other keys or versions. The watcher reports that, and the repairs of the guide work.
-func TestKeysThatDiffer(t *testing.T) {
-	w := newLimitedWorld(t)
-	fresh := []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61)}
-	expect := func(when string, want float64) {
-		t.Helper()
-		if got := w.watchAs("submitter", devchain.Key(3))["bridge_keys_differ"]; got != want {
-			t.Fatalf("%s: the metric is %v", when, got)
-		}
-	}
-	w.rotateDirectly(w.approvers...)
-	w.settle(w.approvers...)
-	expect("taken back in the contract only", 1)
-	w.rotate(w.approvers...)
-	expect("the same votes on the chain", 0)
-
-	w.rotate(fresh...)
-	w.submit()
-	expect("keys wait", 0)
-	w.rotate(w.approvers...)
-	w.external.Skip(time.Hour)
-	w.mine()
-	w.rotateDirectly(fresh...) // before a submitter has sent the signed call that takes them back
-	w.try(w.role("listener", w.listeners[0]))
-	w.try(w.role("listener", w.listeners[1]))
-	expect("taken back too late", 1)
-
-	w.withdraw(ethsig.Address{1}, "ETH", 10)
-	w.rotateDirectly(fresh...)
-	w.rotate(fresh...)
-	w.nowMs = w.st.TimeMs() + time.Hour.Milliseconds()
-	w.watchContract()
-	w.settle(fresh...)
-	expect("repaired", 0)
-	if held := w.held(ethsig.Address{}, ethsig.Address{1}); held != "10" {
-		t.Errorf("the receiver has %s after the repair", held)
-	}
-}
-
-// The votes reach the contract before the payments that are ready.
-func TestPauseOfBothChains(t *testing.T) {
+func TestWithdrawalsWaitInAPause(t *testing.T) {
 	w := newLimitedWorld(t)
 	to := ethsig.Address{1}
 	w.withdraw(to, "ETH", 30)
-	w.voteTo(ledger.EmergencyPause, w.listeners[:quorum]...)
+	w.guard(ledger.EmergencyPause, w.listeners[:quorum]...)
 	w.submit()
 	if held := w.held(ethsig.Address{}, to); held != "0" || w.watchContract()["bridge_paused_seconds"] == 0 {
 		t.Fatalf("the receiver has %s, metrics %v", held, w.watchContract())
 	}
-	w.voteTo(ledger.EmergencyResume, w.processor, w.approvers[0], w.approvers[1])
+	w.external.Skip(25 * time.Hour)
+	w.mine()
 	w.settle(w.approvers...)
 	if held := w.held(ethsig.Address{}, to); held != "30" {
 		t.Errorf("the receiver has %s after the pause", held)
 	}
 }
 
-// The present keys pay while new ones wait on both chains.
-func TestKeysWaitOnBothChains(t *testing.T) {
+// Each further signed call has a series of its own, so that a thief cannot hide behind an honest one.
+func TestEachWaitingCallIsAnAlarm(t *testing.T) {
 	w := newLimitedWorld(t)
-	fresh := []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61)}
-	for _, next := range [][]*ethsig.PrivateKey{w.approvers, fresh} {
-		w.rotate(fresh...)
-		w.withdraw(ethsig.Address{1}, "ETH", 10)
-		w.settle(w.approvers...)
-		s := &watcher{link: w.role("submitter", devchain.Key(3)).link, chain: w}
-		if _, err := s.step(t.Context(), w.bridge(), w.st); err != nil || s.guard.Load().KeysAt == 0 {
-			t.Fatalf("the contract has no announcement: %v", err)
-		}
-		if len(next) == len(w.approvers) {
-			w.rotate(next...) // takes them back
-		} else {
-			w.nowMs = w.st.TimeMs() + time.Hour.Milliseconds()
-			w.external.Skip(time.Hour)
-			w.watchContract()
-		}
-		w.withdraw(ethsig.Address{1}, "ETH", 10)
-		w.settle(next...)
+	l := w.roles("submitter", devchain.Key(3)).loops[1]
+	series := map[string]bool{}
+	for i := range byte(2) {
+		w.external.Skip(time.Second)
+		w.steal(1+uint64(i), 500)
+		w.configure(w.withApprovers(testKey(t, 60), testKey(t, 61+i)), w.twoGroups()...)
+		w.try(l)
+		l.step.(*watcher).collect(func(name, _ string, _ float64, _ string, labels ...string) {
+			if slices.Contains(labels, "due") {
+				series[fmt.Sprint(name, labels)] = true
+			}
+		})
 	}
-	if b := w.bridge(); b.Version != 3 || w.st.KeysVersion() != 3 ||
-		w.held(ethsig.Address{}, ethsig.Address{1}) != "40" {
-		t.Errorf("versions %d and %d", b.Version, w.st.KeysVersion())
+	if len(series) != 4 {
+		t.Error(series)
 	}
 }
 
-// payBehindFlood returns what the first step of a submitter pays of a withdrawal behind many small ones.
-func (w *world) payBehindFlood() string {
-	w.Helper()
-	w.deposit(ethsig.Address{}, 100)
-	w.settle(w.approvers...)
-	for range 12 {
-		w.withdraw(ethsig.Address{1}, "ETH", 1)
+// A submitter has a bounded number of payments in flight, the oldest first.
+func TestPaymentsInFlight(t *testing.T) {
+	w := newLimitedWorld(t)
+	for amount := range uint64(6) {
+		w.withdraw(ethsig.Address{1}, "ETH", 1+amount)
 	}
-	other := testKey(w.T, 70)
-	w.must(w.user,
-		map[string]any{"type": "transfer", "to": chain.EVMAccount(other.Address()), "asset": "ETH", "amount": "5"})
-	w.must(other,
-		ledger.WithdrawMessage{Bridge: testBridge, To: other.Address(), Asset: "ETH", Amount: chain.NewAmount(5)})
 	for _, k := range w.approvers[:quorum] {
 		w.try(w.role("approver", k))
 	}
@@ -297,34 +164,8 @@ func (w *world) payBehindFlood() string {
 	w.try(s)
 	w.try(s) // there is no room for more
 	w.mine()
-	if held := w.held(ethsig.Address{}, ethsig.Address{1}); held != "3" && held != "4" {
-		w.Errorf("%s payments of the flood were in flight", held)
-	}
-	return w.held(ethsig.Address{}, other.Address())
-}
-
-func TestFloodDelaysNobody(t *testing.T) {
-	if paid := newWorld(t).payBehindFlood(); paid != "5" {
-		t.Errorf("the receiver has %s", paid)
-	}
-}
-
-// 10,000 withdrawals of one unit, of one account or of as many, delay neither another account nor the oldest one.
-func TestTurns(t *testing.T) {
-	b := &ledger.Bridge{Config: ledger.Config{Assets: []ledger.Asset{{MinWithdraw: chain.NewAmount(1)}}}}
-	for accounts, amount := range map[int]uint64{1: 1, 10_000: 2} {
-		var waiting []*ledger.Withdrawal
-		for i := range 10_000 {
-			n := i % accounts
-			waiting = append(waiting, &ledger.Withdrawal{
-				ID: uint64(i + 1), Account: chain.PublicKey{1, byte(n), byte(n >> 8)}, Amount: chain.NewAmount(1),
-			})
-		}
-		waiting = append(waiting, &ledger.Withdrawal{ID: 10_001, Amount: chain.NewAmount(amount)})
-		got := new(fairQueue).choose(b, waiting, 3)
-		if slices.Sort(got); !slices.Equal(got, []uint64{1, 2, 10_001}) {
-			t.Errorf("%d accounts: %v", accounts, got)
-		}
+	if held := w.held(ethsig.Address{}, ethsig.Address{1}); held != "10" {
+		t.Errorf("the receiver has %s", held)
 	}
 }
 

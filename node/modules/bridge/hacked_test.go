@@ -3,40 +3,35 @@ package bridge
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// burgleWithRetiredApprovers has a thief use approver keys that the contract has replaced. The resolution undoes that
+// burgleWithRetiredApprovers has a thief use approver keys that the contract has replaced. The resolution drops that
 // replacement too, so the newest keys in the chain's history are the thief's.
 func (w *world) burgleWithRetiredApprovers() (thief *ethsig.PrivateKey) {
 	w.Helper()
-	retired, keep := w.approvers, w.bridge().Events
-	fresh := []*ethsig.PrivateKey{testKey(w.T, 60), testKey(w.T, 61)}
-	w.rotate(fresh...)
-	w.submit()
-	w.approvers = fresh
-	w.passDelay()
-	w.settle(w.approvers...)
+	retired, before := w.approvers, w.bridge()
+	w.approvers = []*ethsig.PrivateKey{testKey(w.T, 60), testKey(w.T, 61)}
+	w.install(w.withApprovers(w.approvers...))
+	w.settle()
 
-	w.rotate(retired...)
-	w.passDelay()
+	w.tellChain(w.withApprovers(retired...))
 	thief, m := w.prepareBurglary()
-	m.Keep = keep
+	m.From = before.Events + 1
+	m.History = before.History
 	for _, k := range slices.Concat(retired[:quorum], w.listeners[:quorum], []*ethsig.PrivateKey{w.processor}) {
 		w.must(k, m)
 	}
-	w.rotate(w.approvers...)
-	w.passDelay()
+	w.tellChain(w.withApprovers(w.approvers...))
+	events, err := w.client(nil).Events(w.Context(), before.Events, before.Start, batch)
+	w.check(err)
 	for _, k := range w.listeners[:quorum] {
-		w.try(w.role("listener", k))
+		w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: events})
 	}
 	return thief
 }
@@ -44,7 +39,7 @@ func (w *world) burgleWithRetiredApprovers() (thief *ethsig.PrivateKey) {
 func TestRetiredApproversCannotResolve(t *testing.T) {
 	w := newLimitedWorld(t)
 	if got := w.loot(w.burgleWithRetiredApprovers()); got != "0" || !w.bridge().Stopped() {
-		t.Errorf("the thief has %s, %+v", got, w.bridge().Divergence)
+		t.Errorf("the thief has %s, %+v", got, w.bridge().Progress)
 	}
 }
 
@@ -53,47 +48,40 @@ type cutOff struct{ *world }
 
 func (cutOff) Ready() error { return errors.New("no leader") }
 
-// cutOffApprover returns the roles of an approver that work without the processors.
-func (w *world) cutOffApprover() (disputes, watches *loop) {
+// cutOffApprover returns the role of an approver that works without the processors.
+func (w *world) cutOffApprover() *loop {
 	w.Helper()
 	cfg := w.roles("approver", w.approvers[0]).cfg
 	cfg.Chain = cutOff{w}
 	cfg.Links[0].Poll = 0
 	awake := slices.DeleteFunc(New(cfg).loops, (*loop).rests)
-	if len(awake) != 2 {
+	if len(awake) != 1 {
 		w.Fatalf("%d roles work", len(awake))
 	}
-	return awake[0], awake[1]
+	return awake[0]
 }
 
 func TestWatcherNeedsNoProcessors(t *testing.T) {
 	w := newLimitedWorld(t)
-	w.rotateDirectly(testKey(t, 60), testKey(t, 61))
-	_, l := w.cutOffApprover()
-	alarms := l.step.(*watcher)
-	if w.try(l); alarms.guard.Load().KeysAt == 0 || alarms.foreign.Load() != 1 {
-		t.Errorf("%d foreign calls, %+v", alarms.foreign.Load(), alarms.guard.Load())
-	}
-	w.external.Skip(2 * time.Hour)
-	w.mine()
-	w.rotateDirectly(testKey(t, 60), testKey(t, 61))
-	if w.try(l); !alarms.keysDiffer.Load() {
-		t.Error("no alarm for the installed keys")
+	w.configure(w.withApprovers(testKey(t, 60), testKey(t, 61)), w.twoGroups()...)
+	w.steal(1, 50)
+	l := w.cutOffApprover()
+	if err := w.step(l); !errors.Is(err, ErrShortfall) || l.step.(*watcher).guard.Load().KeysAt == 0 {
+		t.Errorf("%v, %+v", err, l.step.(*watcher).guard.Load())
 	}
 }
 
 // An invented event and silent processors do not hide a theft.
 func TestDivergenceNeedsNoProcessors(t *testing.T) {
 	w := newLimitedWorld(t)
-	disputes, watches := w.cutOffApprover()
+	watches := w.cutOffApprover()
 	w.try(watches)
 	w.inventFor(w.user, 1)
 	w.steal(1, 50)
-	sent := w.submitted
-	if err := w.step(disputes); !errors.Is(err, ErrDiverged) || w.submitted != sent {
-		t.Errorf("%v after %d messages", err, w.submitted-sent)
+	if err := w.step(watches); !errors.Is(err, ErrDiverged) {
+		t.Error(err)
 	}
-	if w.try(watches); watches.step.(*watcher).surplus.Load() != nil {
+	if watches.step.(*watcher).audit.Load() != nil {
 		t.Error("the watcher reports a stale surplus")
 	}
 }
@@ -129,19 +117,6 @@ func TestTwoChainsOfHackedProcessors(t *testing.T) {
 		w.mine()
 		if got := w.held(ethsig.Address{}, thief.Address()); got != want {
 			t.Errorf("approvers %v on the second chain: the thief has %s", second, got)
-		}
-	}
-}
-
-// A further bridge without a name is not checked as a bridge, so the state must not get it.
-func TestNamelessBridgeIsRejected(t *testing.T) {
-	for _, asset := range []string{"A", strings.Repeat("A", 600)} {
-		w := newLimitedWorld(t)
-		c := &ledger.Change{Delay: 60}
-		c.New.FeeAccount = chain.PublicKey{5}
-		c.New.Assets = []ledger.Asset{{Asset: asset, MinWithdraw: chain.NewAmount(1)}}
-		if err := w.change(c); err == nil || !strings.Contains(err.Error(), "new has no name") {
-			t.Errorf("an asset of %d characters: %v", len(asset), err)
 		}
 	}
 }

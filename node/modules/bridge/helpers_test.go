@@ -3,9 +3,11 @@ package bridge
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"net/http/httptest"
+	"sync"
 	"testing"
 	"time"
 
@@ -44,14 +46,15 @@ type world struct {
 	approvers []*ethsig.PrivateKey
 	user      *ethsig.PrivateKey
 
-	nowMs      int64 // the clock of the baton chain
 	submitted  int
-	events     map[block.Height]*block.Events
 	unexecuted error // the result of CheckExecuted
 
 	finality   string      // of the clients, the default if empty
 	changeLink func(*Link) // if not nil, changes the links of new roles
 }
+
+// blockKey is the processor's key that signs blocks.
+var blockKey = ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 
 // testKey returns a key that depends only on n.
 func testKey(t *testing.T, n byte) *ethsig.PrivateKey {
@@ -72,7 +75,7 @@ func newWorld(t *testing.T, others ...ledger.Config) *world {
 // newWorldWith is newWorld with a change of the genesis file.
 func newWorldWith(t *testing.T, change func(*chain.Genesis)) *world {
 	t.Helper()
-	w := &world{T: t, processor: testKey(t, 1), user: testKey(t, 2), events: map[block.Height]*block.Events{}}
+	w := &world{T: t, processor: testKey(t, 1), user: testKey(t, 2)}
 	var err error
 	if w.external, err = devchain.New(devchain.Config{}); err != nil {
 		t.Fatal(err)
@@ -90,7 +93,9 @@ func newWorldWith(t *testing.T, change func(*chain.Genesis)) *world {
 	}
 	g := &chain.Genesis{
 		ChainID: testChain, ChainVersion: chain.LedgerVersion, Created: time.Unix(1, 0),
-		Processor: chain.Processor{PublicKey: chain.PublicKey{5}, Bridge: chain.EVMAccount(w.processor.Address())},
+		Processor: chain.Processor{
+			PublicKey: chain.PublicKey(blockKey.Public().(ed25519.PublicKey)), Bridge: accountOf(w.processor),
+		},
 		Modules: []chain.Module{ledger.Module{{
 			Name: testBridge, ChainID: devchain.ChainID, PayGas: 300_000, FeeAccount: chain.PublicKey{5},
 			Assets: []ledger.Asset{
@@ -104,10 +109,9 @@ func newWorldWith(t *testing.T, change func(*chain.Genesis)) *world {
 	w.approvers, g.Approvers = set(40, approvers)
 	b := &ledger.Bridges(g)[0]
 	sets, _ := ledger.GenesisSets(g, testBridge)
-	w.mining(func() { b.Contract, b.Start, err = w.client(devchain.Key(0)).Deploy(t.Context(), sets) })
-	if err != nil {
-		t.Fatal(err)
-	}
+	d := w.deploy(sets)
+	b.Contract = d.Contract
+	b.Start = d.Block
 	w.genesis = g
 	if w.ex, err = chain.New(g, chain.Ledger{}); err != nil {
 		t.Fatal(err)
@@ -115,6 +119,14 @@ func newWorldWith(t *testing.T, change func(*chain.Genesis)) *world {
 	_, first, err := w.ex.Genesis(nil)
 	w.setState(first, err)
 	return w
+}
+
+func (w *world) deploy(sets ledger.Sets) (d evm.Deployment) {
+	w.Helper()
+	var err error
+	w.mining(func() { d, err = w.client(devchain.Key(0)).Deploy(w.Context(), sets) })
+	w.check(err)
+	return d
 }
 
 func (w *world) setState(st *chain.State, err error) {
@@ -130,22 +142,18 @@ func (*world) ClientError(_ *chain.State, err error) error { return err }
 // mining makes external blocks while f runs.
 func (w *world) mining(f func()) {
 	ctx, stop := context.WithCancel(w.Context())
-	done := make(chan error, 1)
-	go func() { done <- w.external.Run(ctx) }()
+	var running sync.WaitGroup
+	running.Go(func() { w.external.Run(ctx) })
 	f()
 	stop()
-	if err := <-done; err != nil {
-		w.Fatal(err)
-	}
+	running.Wait()
 }
 
 // mine makes external blocks, until the newest one with transactions is final.
 func (w *world) mine() {
 	w.Helper()
 	for range 4 {
-		if err := w.external.Mine(); err != nil {
-			w.Fatal(err)
-		}
+		w.external.Mine()
 	}
 }
 
@@ -211,12 +219,14 @@ func (w *world) Withdrawals(_ context.Context, name string, q api.WithdrawalQuer
 // account sends transactions of one key.
 type account struct {
 	w   *world
-	key *ethsig.PrivateKey
+	key client.PrivateKey
 }
 
 func (a account) Send(_ context.Context, messages ...json.RawMessage) (api.Receipt, error) {
 	a.w.submitted++
-	own, err := a.w.st.Account(chain.EVMAccount(a.key.Address()))
+	id, err := client.AccountOf(a.key)
+	a.w.check(err)
+	own, err := a.w.st.Account(chain.PublicKey(id))
 	if err != nil {
 		return api.Receipt{}, err
 	}
@@ -228,8 +238,7 @@ func (a account) Send(_ context.Context, messages ...json.RawMessage) (api.Recei
 	if err != nil {
 		return api.Receipt{}, err
 	}
-	b, next, results, err := a.w.ex.Build(a.w.st.State, chain.BuildSpec{Proposer: "a", Term: 1, NowMs: a.w.nowMs},
-		[]*chain.Tx{tx})
+	b, next, results, err := a.w.ex.Build(a.w.st.State, chain.BuildSpec{Proposer: "a", Term: 1}, []*chain.Tx{tx})
 	switch {
 	case err != nil:
 		return api.Receipt{}, err
@@ -237,7 +246,6 @@ func (a account) Send(_ context.Context, messages ...json.RawMessage) (api.Recei
 		return api.Receipt{}, api.Rejected(results[0].Err.Message)
 	}
 	a.w.setState(next, nil)
-	a.w.events[next.Height()] = next.Events()
 	return api.Receipt{Hash: raw.Hash(), Height: b.Header.Height}, nil
 }
 

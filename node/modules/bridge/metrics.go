@@ -11,9 +11,9 @@ import (
 
 // counts are those of one bridge since the start of the process.
 type counts struct {
-	attest, approve, pay, configure atomic.Int64 // what was sent, also again
-	refused                         atomic.Int64 // messages that the chain has rejected, except for redundant ones
-	failed                          atomic.Int64 // steps that failed for another reason, usually a provider
+	attest, approve, pay atomic.Int64 // what was sent, also again
+	refused              atomic.Int64 // messages that the chain has rejected, except for redundant ones
+	failed               atomic.Int64 // steps that failed for another reason, usually a provider
 }
 
 // oldest is the open withdrawal with the lowest id, and when the metrics first had it.
@@ -36,7 +36,9 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 		}
 		ch <- prometheus.MustNewConstMetric(prometheus.NewDesc("baton_"+name, help, labels, nil), kind, v, values...)
 	}
-	gauge := func(name, help string, v float64, bridge string) { emit(prometheus.GaugeValue, name, help, v, bridge) }
+	gauge := func(name, help string, v float64, bridge string, labels ...string) {
+		emit(prometheus.GaugeValue, name, help, v, bridge, labels...)
+	}
 	st, err := ledger.Open(r.cfg.Chain.State())
 	if err != nil {
 		return // the loops log it
@@ -50,7 +52,7 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 		collectVotes(ch, st, b)
 		counts := r.cfg.Links[i].counts
 		for kind, n := range map[string]*atomic.Int64{
-			"attest": &counts.attest, "approve": &counts.approve, "pay": &counts.pay, "configure": &counts.configure,
+			"attest": &counts.attest, "approve": &counts.approve, "pay": &counts.pay,
 		} {
 			emit(prometheus.CounterValue, "bridge_sent_total",
 				"Messages to the chain and calls of the contract, also repeated ones.", float64(n.Load()),
@@ -61,9 +63,13 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 		emit(prometheus.CounterValue, "bridge_rpc_errors_total",
 			"Steps that have failed, usually because of a provider.", float64(counts.failed.Load()), name)
 		gauge("bridge_events", "Newest event of the contract that the chain has executed.", float64(b.Events), name)
-		gauge("bridge_stopped", "1 while a dispute, an unordered payment or a loss stops the bridge's assets.",
+		gauge("bridge_stopped", "1 while nothing is paid, because of a shortfall or an unconfirmed resolution.",
 			oneIf(b.Stopped()), name)
 		gauge("bridge_resolutions", "Decided votes of `bridge resolve`.", float64(b.Resolutions), name)
+		for j, a := range b.Assets {
+			gauge("bridge_returned_in_a_row", "Withdrawals that have ended unpaid since the last paid one.",
+				float64(b.Funds[j].Returned), name, "asset", a.Asset)
+		}
 		if open, ready, first, err := countOpen(st, b); err == nil {
 			gauge("bridge_open", "Open withdrawals.", float64(open), name)
 			gauge("bridge_ready", "Open withdrawals that a quorum has approved.", float64(ready), name)
@@ -76,7 +82,7 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 		l.mu.Lock()
 		diverged := oneIf(l.diverged)
 		l.mu.Unlock()
-		emit(prometheus.GaugeValue, "bridge_diverged", "1 while the chain and the contract disagree about the events.",
+		gauge("bridge_diverged", "1 while the chain and the contract disagree about the events.",
 			diverged, l.link.Name, "role", l.role)
 		switch s := l.step.(type) {
 		case *listener:
@@ -84,12 +90,6 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 				float64(s.seen.Load()), l.link.Name)
 		case *watcher:
 			s.collect(gauge)
-			if surplus := s.surplus.Load(); surplus != nil {
-				for asset, v := range *surplus {
-					emit(prometheus.GaugeValue, "bridge_surplus", "What the contract holds, minus what it owes.", v,
-						l.link.Name, "asset", asset)
-				}
-			}
 		case *submitter:
 			gauge("submitter_balance_gwei", "What the submitter has for gas.", float64(s.balance.Load()), l.link.Name)
 		}

@@ -4,7 +4,10 @@ import (
 	"encoding/binary"
 	"testing"
 
+	"github.com/rs/zerolog"
+
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // A payment has one signature, whether it is remembered or not, and the memory is bounded.
@@ -22,6 +25,26 @@ func TestPaymentSigner(t *testing.T) {
 	for _, digest := range [][32]byte{{31: 1}, {31: 1}, {31: 2}, {31: 1}} {
 		if got := s.Sign(digest); got != key.Sign(digest) || len(s.signed) > rememberedSignatures {
 			t.Errorf("%x: signature %x, %d remembered", digest, got, len(s.signed))
+		}
+	}
+}
+
+// Users can follow a withdrawal while the processors have a key that the chain does not have.
+func TestWithdrawalWithoutTheProcessorsKey(t *testing.T) {
+	w := newLimitedWorld(t)
+	w.withdraw(ethsig.Address{1}, "ETH", 30)
+	for _, k := range w.approvers {
+		w.try(w.role("approver", k))
+	}
+	for key, signs := range map[*ethsig.PrivateKey]bool{w.processor: true, testKey(t, 60): false} {
+		r := &Reader{node: w, payments: &paymentSigner{PrivateKey: key}, log: zerolog.Nop()}
+		got, err := r.Withdrawal(t.Context(), testBridge, 1, true)
+		if err != nil || got.State != api.WithdrawalApproved || (got.Order != nil) != signs {
+			t.Errorf("%+v, %v", got, err)
+		}
+		_, err = r.Withdrawals(t.Context(), testBridge, api.WithdrawalQuery{Limit: 1}, true)
+		if (err == nil) != signs { // submitters report this error
+			t.Errorf("the list: %v", err)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
@@ -23,13 +24,11 @@ const (
 	sawFork        = "a fork of an executed event"
 	sawResolution  = "a resolution"
 	sawPause       = "a pause"
-	sawResume      = "an early end of a pause"
 	sawHold        = "a held payment"
 	sawLatePayment = "a payment after the delay"
 	sawStop        = "a stop of a held payment"
 	sawKeys        = "new keys on both chains"
 	sawLimit       = "a new limit on both chains"
-	sawTakeBack    = "a take-back of what the contract had announced"
 	sawTheft       = "a theft with stolen keys"
 	sawLostPayment = "a restore without a paid withdrawal"
 	sawDeception   = "an approval by a lying provider"
@@ -37,8 +36,8 @@ const (
 )
 
 var effects = []string{
-	sawPayment, sawHoard, sawForgery, sawLie, sawFork, sawResolution, sawPause, sawResume, sawHold, sawLatePayment,
-	sawStop, sawKeys, sawLimit, sawTakeBack, sawTheft, sawLostPayment, sawDeception, sawEmpty,
+	sawPayment, sawHoard, sawForgery, sawLie, sawFork, sawResolution, sawPause, sawHold, sawLatePayment,
+	sawStop, sawKeys, sawLimit, sawTheft, sawLostPayment, sawDeception, sawEmpty,
 }
 
 func (s *siege) note(effect string, happened bool) {
@@ -50,9 +49,8 @@ func (s *siege) note(effect string, happened bool) {
 // sight is the state of the contract.
 type sight struct {
 	evm.GuardState
-	version, events uint64
-	keys            [32]byte
-	held            chain.Amount
+	events uint64
+	held   chain.Amount
 }
 
 func (s *siege) look() (v sight) {
@@ -62,10 +60,6 @@ func (s *siege) look() (v sight) {
 	v = sight{events: h.Events, held: h.Amounts[ethsig.Address{}]}
 	v.GuardState, err = c.GuardState(s.Context())
 	s.check(err)
-	keys, err := c.Keys(s.Context())
-	s.check(err)
-	v.version = keys.Version
-	v.keys = keys.Hash
 	return v
 }
 
@@ -76,11 +70,9 @@ func (s *siege) observe(f func()) {
 	is := s.look()
 	s.note(sawPayment, is.held.Cmp(was.held) < 0)
 	s.note(sawPause, is.Paused() && !was.Paused())
-	s.note(sawResume, was.Paused() && is.PausedUntil == 0)
 	s.note(sawHold, is.HeldUntil > was.HeldUntil)
 	s.note(sawLatePayment, was.HeldUntil != 0 && is.HeldUntil == 0 && is.Stops == was.Stops)
 	s.note(sawStop, was.HeldUntil != 0 && is.Stops > was.Stops)
-	s.note(sawTakeBack, was.KeysAt != 0 && is.version > was.version && is.keys == was.keys)
 }
 
 // action is something that the users, the operators, the attacker or the external chain do.
@@ -140,10 +132,11 @@ func (s *siege) act(a action) {
 		s.lieAsQuorum(thief, amount)
 		s.note(sawLie, s.bridge().Events > b.Events)
 	case doFork:
-		agreed := s.audit().Divergence == nil
-		s.check(s.external.Reorg(s.rand.Uint64N(s.head()-s.first+1)>>s.rand.IntN(4), amount%2 == 0))
+		agreed := !s.diverged()
+		s.spare = s.covered
+		s.external.Reorg(s.rand.Uint64N(s.head()-s.first+1)>>s.rand.IntN(4), amount%2 == 0)
 		s.mine()
-		s.note(sawFork, agreed && s.audit().Divergence != nil)
+		s.note(sawFork, agreed && s.diverged())
 	case doHoard:
 		s.withdrawSome(s.users[user], amount)
 		s.hoard()
@@ -159,36 +152,25 @@ func (s *siege) act(a action) {
 	case doRestart:
 		delete(s.running, s.pick(s.present().all()))
 	case doPause:
-		s.guard(ledger.EmergencyPause)
+		s.observe(func() { s.guard(ledger.EmergencyPause, s.groups(1)...) })
+		s.work()
+		s.pass(siegeDelay + 24*time.Hour)
 	case doStop:
-		if s.guardState().HeldUntil != 0 || amount%8 == 0 { // an early vote stops the next held payment
-			s.guard(ledger.EmergencyStop)
-		}
+		s.observe(func() { s.guard(ledger.EmergencyStop, s.groups(1)...) })
 	case doChange:
 		s.changeBridge(amount)
 	case doRob:
 		s.rob(amount)
 	case doLoseBlocks:
-		if !s.keysWait() {
-			s.loseBlocks(s.users[user])
-		}
+		s.loseBlocks(s.users[user])
 	case doDeceive:
 		s.lieAsQuorum(thief, amount)
 		s.deceiveApprover()
 	case doAnswerEmpty:
-		s.answerEmpty([]string{"eth_getLogs", "eth_call"}[amount%2])
+		s.workWithEmptyAnswers([]string{"eth_getLogs", "eth_call"}[amount%2])
+		s.note(sawEmpty, s.look().events > s.bridge().Events)
 	default:
 		s.observe(s.work)
-	}
-}
-
-func (s *siege) answerEmpty(method string) {
-	a, disputes := s.audit(), len(s.bridge().Disputes)
-	s.workWithEmptyAnswers(method)
-	s.adoptKeys()
-	s.note(sawEmpty, a.Events > a.Executed)
-	if s.audit().Divergence == nil && len(s.bridge().Disputes) > disputes {
-		s.Fatal("B20: a dispute because of empty answers")
 	}
 }
 
@@ -196,28 +178,10 @@ func (s *siege) withdrawSome(user *ethsig.PrivateKey, amount uint64) {
 	s.attempt(user, ethWithdrawal(user, 1+min(s.number(s.balance(user, "ETH")), amount)/2))
 }
 
-// changeBridge orders new keys or a limit, or takes back what waits. The attacker sends no such signed
-// call to the contract, so a take-back that the chain accepts reaches the contract in time.
-func (s *siege) changeBridge(n uint64) {
-	switch {
-	case s.keysWait():
-		if n%2 == 0 {
-			s.order(s.present(), nil)
-		}
-	case n%5 < 3:
-		s.replaceKey()
-	default:
-		limits := []ledger.Limit{{Asset: "ETH", Limit: chain.NewAmount(n / 2)}}
-		s.order(s.present(), &ledger.Change{Bridge: testBridge, Limits: limits})
-	}
-}
-
-// quiet reports whether the chains agree about events and keys, and neither keys nor a pause wait for their time.
+// quiet reports whether the chains agree about the events, and nothing stops payments.
 func (s *siege) quiet() bool {
-	sets := s.st.Sets(s.bridge())
-	b, v := s.bridge(), s.look()
-	return !b.Diverged && !s.keysWait() && !s.paused() && v.events == b.Events && v.version == s.st.KeysVersion() &&
-		v.keys == sets.Hash() && s.audit().Divergence == nil
+	b := s.bridge()
+	return !b.Stopped() && s.look().events == b.Events && !s.diverged()
 }
 
 // until lets all roles and the operators work, and time pass, until the chains are quiet and done returns true.
@@ -240,15 +204,8 @@ func (s *siege) until(what string, done func() bool) {
 func (s *siege) finish() {
 	s.spendHoard()
 	s.until("the chains agree", func() bool { return true })
-	if s.burgled {
-		s.proposed = keyring{s.newKey(), s.listeners, []*ethsig.PrivateKey{s.newKey(), s.newKey(), s.newKey()}}
-		s.order(s.proposed, nil)
-	}
 	s.until("all are paid", func() bool {
-		if s.bridge().Stopped() {
-			return false
-		}
-		for _, k := range slices.Concat(s.users, s.thieves) { // again, if a vote from before has stopped it
+		for _, k := range slices.Concat(s.users, s.thieves) { // again, if it has returned
 			if has := s.number(s.balance(k, "ETH")); has > 0 {
 				s.must(k, ethWithdrawal(k, has))
 			}
@@ -256,7 +213,7 @@ func (s *siege) finish() {
 		return s.open() == 0
 	})
 	s.spendHoard()
-	s.until("the last loss is covered", func() bool { return !s.bridge().Stopped() })
+	s.until("the last loss is covered", func() bool { return true })
 }
 
 // judge returns the first promise that the contract has not kept.
@@ -265,7 +222,7 @@ func (s *siege) judge() error {
 	held, err := s.reader.Holdings(s.Context(), nil)
 	s.check(err)
 	var events backlog
-	s.check(events.read(s.Context(), s.reader, 0, [32]byte{}, s.bridge().Start, held))
+	s.check(events.read(s.Context(), &api.Bridge{}, s.reader, held))
 	for _, e := range events {
 		deposited[e.Account] += s.number(e.Amount.String())
 	}
@@ -278,10 +235,10 @@ func (s *siege) judge() error {
 		excess += out - in
 	}
 	a := s.audit()
-	surplus := s.number(a.Assets[0].Held) - s.number(a.Assets[0].Accounts)
+	surplus := s.number(a.Assets[0].Surplus)
 	lost := deposited[accountOf(s.fund)] - s.number(s.balance(s.fund, "ETH"))
 	if !a.Backed || surplus > s.spare || lost != excess+surplus {
-		return fmt.Errorf("the loss account has lost %d for %d: %+v", lost, excess, a)
+		return fmt.Errorf("the fund has lost %d for %d: %+v", lost, excess, a)
 	}
 	return nil
 }
@@ -308,8 +265,8 @@ func besiege(t *testing.T, seed uint64, happened map[string]int) {
 
 var siegeSeeds = flag.Uint64("siege.seeds", 12, "least number of seeds of TestRandomSiege")
 
-// The contract pays the thieves nothing, and each user at least what the final external chain has as deposits. The loss
-// account pays exactly for the rest. Watchers report each unordered payment.
+// The contract pays the thieves nothing, and each user at least what the final external chain has as deposits. The
+// operators' fund pays exactly for the rest. Watchers report each unordered payment.
 //
 // A seed does not decide the order of concurrent payments. So the test takes further seeds while an effect is missing.
 func TestRandomSiege(t *testing.T) {

@@ -47,7 +47,7 @@ func (r *Reader) Bridges(ctx context.Context, local bool) (api.Bridges, error) {
 	if err != nil {
 		return api.Bridges{}, err
 	}
-	out := api.Bridges{Height: st.Height(), Version: st.KeysVersion(), Bridges: []api.Bridge{}}
+	out := api.Bridges{Height: st.Height(), Bridges: []api.Bridge{}}
 	all, err := st.Bridges()
 	for i := 0; i < len(all) && err == nil; i++ {
 		var b api.Bridge
@@ -55,25 +55,13 @@ func (r *Reader) Bridges(ctx context.Context, local bool) (api.Bridges, error) {
 		out.Bridges = append(out.Bridges, b)
 	}
 	if err == nil && len(all) > 0 {
-		out.Keys = new(KeysOf(st.PaymentKey(), st.Listeners(), st.Approvers()))
-		out.NewKeys, err = newKeys(st)
+		out.Keys = new(keysOf(st.PaymentKey(), st.Listeners(), st.Approvers()))
 	}
 	return out, r.node.ClientError(st.State, err)
 }
 
-func newKeys(st *ledger.State) (*api.PendingKeys, error) {
-	p, err := st.PendingKeys()
-	if err != nil || p == nil {
-		return nil, err
-	}
-	return &api.PendingKeys{
-		DueMs: p.Due.UnixMilli(), Keys: KeysOf(p.Keys.Processor, p.Keys.Listeners, p.Keys.Approvers),
-		Changes: p.Keys.Change.Describe(),
-	}, nil
-}
-
-// KeysOf returns the JSON form of the keys of the three groups.
-func KeysOf(processor chain.PublicKey, listeners, approvers chain.SignerSet) api.BridgeKeys {
+// keysOf returns the JSON form of the keys of the three groups.
+func keysOf(processor chain.PublicKey, listeners, approvers chain.SignerSet) api.BridgeKeys {
 	group := func(s chain.SignerSet) api.BridgeGroup {
 		g := api.BridgeGroup{Quorum: s.Quorum}
 		for _, k := range s.PublicKeys {
@@ -88,36 +76,29 @@ func KeysOf(processor chain.PublicKey, listeners, approvers chain.SignerSet) api
 func describe(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
 	out := api.Bridge{
 		Name: b.Name, ChainID: b.ChainID, Contract: b.Contract.String(), Version: b.Version, Events: b.Events,
-		History: b.History, Start: b.Start, Closed: b.Closed,
-		At:     max(b.At, b.Start),
+		History: b.History, Start: b.Start, At: max(b.At, b.Start), KeysVersion: b.KeysVersion,
+		Closed: b.Closed, Delay: b.Delay, PayGas: b.PayGas,
+		Stopped: b.Stopped(), Resolutions: b.Resolutions, Unconfirmed: b.Unconfirmed != [32]byte{},
 		Assets: []api.BridgeAsset{}, Listeners: []api.BridgeListener{}, Approvers: []string{},
 	}
-	pause, err := st.Pause(b.Name)
-	if err != nil {
-		return out, err
-	}
-	out.Delay = b.Delay
-	out.PausedUntilMs = pause.UntilMs
-	pending := map[string]chain.Amount{}
-	err = eachWithdrawal(st, b.Name, 0, func(w *ledger.Withdrawal) bool {
+	err := eachWithdrawal(st, b.Name, 0, func(*ledger.Withdrawal) bool {
 		out.Open++
-		pending[w.Asset], _ = pending[w.Asset].Add(w.Amount) // no overflow: the contract holds the sum
 		return true
 	})
 	if err != nil {
 		return out, err
 	}
-	for _, a := range b.Assets {
+	for i, a := range b.Assets {
 		supply, err := st.Supply(a.Asset)
 		if err != nil {
 			return out, err
 		}
 		out.Assets = append(out.Assets, api.BridgeAsset{
-			Asset: a.Asset, Token: a.Token.String(), Supply: supply.String(), Open: pending[a.Asset].String(),
+			Asset: a.Asset, Token: a.Token.String(), Supply: supply.String(), Open: b.Funds[i].Open.String(),
 			MinWithdraw: a.MinWithdraw.String(), Fee: a.Fee.String(), Limit: a.Limit.String(),
+			Shortfall: b.Shortfalls[i].String(), Returned: b.Funds[i].Returned,
 		})
 	}
-	describeDivergence(b, &out)
 	for _, k := range st.Listeners().PublicKeys {
 		l := api.BridgeListener{PublicKey: k.String()}
 		if l.Attested, err = st.Attested(b, k); err != nil {
@@ -202,6 +183,14 @@ func (r *Reader) Withdrawal(ctx context.Context, bridge string, id uint64, local
 	return out[0], nil
 }
 
+// describeWithdrawal returns an open withdrawal without its approvals.
+func describeWithdrawal(w *ledger.Withdrawal) api.Withdrawal {
+	return api.Withdrawal{
+		ID: w.ID, State: api.WithdrawalOpen, Account: w.Account.String(), Asset: w.Asset, Amount: w.Amount.String(),
+		To: w.To.String(), Tx: &w.Tx,
+	}
+}
+
 // closedWithdrawal returns a withdrawal that is no longer open.
 func closedWithdrawal(st *ledger.State, bridge string, id uint64) (api.Withdrawal, error) {
 	end, err := st.WithdrawalEnd(bridge, id)
@@ -241,11 +230,8 @@ func (r *Reader) withdrawals(ctx context.Context, st *ledger.State, b *ledger.Br
 	var approved []ledger.Withdrawal
 	for i := range list {
 		w := &list[i]
-		out[i] = api.Withdrawal{
-			ID: w.ID, State: api.WithdrawalOpen, Account: w.Account.String(), Asset: w.Asset,
-			Amount: w.Amount.String(), To: w.To.String(),
-			Tx: &w.Tx, Approvals: sets.Approvals(w),
-		}
+		out[i] = describeWithdrawal(w)
+		out[i].Approvals = sets.Approvals(w)
 		if out[i].Approvals >= sets.ApproverQuorum {
 			out[i].State = api.WithdrawalApproved
 			approved = append(approved, *w)

@@ -1,7 +1,6 @@
 package bridge
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,7 +18,6 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
-	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -56,11 +54,7 @@ type External interface {
 	Holdings(ctx context.Context, tokens []ethsig.Address) (*evm.Holdings, error)
 	PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, error)
 	Relay(ctx context.Context, id uint64, call []byte) (tx string, err error)
-	Configure(ctx context.Context, o *ledger.SignedConfigureCall) (tx string, err error)
 	GuardState(ctx context.Context) (evm.GuardState, error)
-	Waiting(ctx context.Context) (contract.Waiting, error)
-	Keys(ctx context.Context) (evm.Keys, error)
-	Guard(ctx context.Context, o *ledger.SignedEmergencyCall) (tx string, err error)
 	Check(ctx context.Context, b *ledger.Bridge, sets ledger.Sets) error
 	Balance(ctx context.Context, token, owner ethsig.Address) (chain.Amount, error)
 }
@@ -141,19 +135,10 @@ func New(cfg Config) *Roles {
 		if cfg.Submitter != nil {
 			add("submitter", &submitter{
 				withdrawals: r.cfg.Withdrawals,
-				link:        link, chain: cfg.Chain, payer: *cfg.Submitter, maxInFlight: paymentsInFlight,
+				link:        link, payer: *cfg.Submitter, maxInFlight: paymentsInFlight,
 			})
 		}
-		if v := cfg.Listener; v != nil {
-			add("listener-dispute", &disputer{link: link, chain: cfg.Chain, voter: v})
-		}
-		if v := cfg.Approver; v != nil {
-			add("approver-dispute", &disputer{link: link, chain: cfg.Chain, voter: v})
-		}
-		add("watcher", &watcher{
-			link: link, chain: cfg.Chain, voter: cmp.Or(cfg.Listener, cfg.Approver),
-			log: cfg.Logger.With().Str("bridge", link.Name).Logger(),
-		})
+		add("watcher", &watcher{link: link, log: cfg.Logger.With().Str("bridge", link.Name).Logger()})
 	}
 	return r
 }
@@ -167,7 +152,7 @@ func (r *Roles) Run(ctx context.Context) {
 	wg.Wait()
 }
 
-// problems returns the roles that have not worked for some time, and those that see a divergence or a theft.
+// problems returns the roles that have not worked for some time, and those that see a divergence.
 func (r *Roles) problems(now time.Time) (problems []api.Problem) {
 	for _, l := range r.loops {
 		l.mu.Lock()
@@ -176,9 +161,6 @@ func (r *Roles) problems(now time.Time) (problems []api.Problem) {
 				l.role, l.link.Name, strings.ReplaceAll(l.failing, "\n", "; ")))
 		}
 		l.mu.Unlock()
-		if w, ok := l.step.(*watcher); ok && w.unordered.Load() > 0 {
-			problems = append(problems, health.NewProblem(api.ReasonBridge, "bridge %s: %s", l.link.Name, TheftAlarm))
-		}
 	}
 	return problems
 }
@@ -265,7 +247,7 @@ func (l *loop) once(ctx context.Context, state *chain.State) (pause, error) {
 	if err := l.connect(b); err != nil {
 		return pause{}, err
 	}
-	if !l.checked && b.Version == st.KeysVersion() { // otherwise the contract waits for new keys
+	if !l.checked {
 		if err := l.link.External.Check(ctx, b, st.Sets(b)); err != nil {
 			return pause{}, fmt.Errorf("check the contract: %w", err)
 		}
@@ -280,9 +262,6 @@ func (l *loop) connect(b *ledger.Bridge) (err error) {
 		return nil
 	}
 	cfg := *l.link.Providers
-	if raisesAlarms(l.step) && len(cfg.URLs) > 1 { // a submitter's backups may be down
-		cfg.URLs = cfg.URLs[:1]
-	}
 	cfg.ChainID = b.ChainID
 	cfg.Contract = b.Contract
 	if l.client, err = evm.New(cfg); err == nil {
@@ -300,11 +279,8 @@ func (l *loop) closeClient() {
 // raisesAlarms reports whether a role runs without [External.Check], and on a node that is not ready. A divergence or
 // other keys may be the reason why the check fails, and hacked processors can cut the node off.
 func raisesAlarms(s stepper) bool {
-	switch s.(type) {
-	case *disputer, *watcher:
-		return true
-	}
-	return false
+	_, ok := s.(*watcher)
+	return ok
 }
 
 // wait returns when there may be more to do.
@@ -356,7 +332,7 @@ func (l *loop) result(err error) {
 	}
 	if _, refused := errors.AsType[*rejectedError](err); refused {
 		l.link.counts.refused.Add(1)
-	} else if !l.diverged {
+	} else if !l.diverged && !errors.Is(err, ErrShortfall) {
 		l.link.counts.failed.Add(1)
 	}
 	if l.failing == "" {

@@ -199,9 +199,7 @@ func TestReplacedDeposit(t *testing.T) {
 		if err := attest(); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.external.Reorg(newest()-before, true); err != nil {
-			t.Fatal(err)
-		}
+		w.external.Reorg(newest()-before, true)
 		for range 20 {
 			w.mine()
 		}
@@ -209,70 +207,6 @@ func TestReplacedDeposit(t *testing.T) {
 		if got := w.balance(w.user, "ETH"); got != want || errors.Is(err, ErrDiverged) != (want != "") {
 			t.Errorf("finality %s: the user has %q, the listeners %v", finality, got, err)
 		}
-	}
-}
-
-// rotate replaces the approvers.
-func (w *world) rotate(approvers ...*ethsig.PrivateKey) {
-	w.Helper()
-	m := ledger.RotateMessage{
-		Version: w.st.KeysVersion() + 1, Processor: w.genesis.Processor.Bridge,
-		Listeners: w.genesis.Listeners,
-	}
-	m.Approvers.Quorum = quorum
-	for _, k := range approvers {
-		m.Approvers.PublicKeys = append(m.Approvers.PublicKeys, chain.EVMAccount(k.Address()))
-	}
-	digest := m.Digest(testChain, ledger.Bridges(w.genesis).Bridge(testBridge))
-	for _, k := range []*ethsig.PrivateKey{w.processor, w.listeners[0], w.listeners[1]} {
-		vote := m
-		vote.Signatures = []ledger.RotateSignature{{Bridge: testBridge, Signature: k.Sign(digest)}}
-		w.must(k, vote)
-	}
-}
-
-// New keys reach the contract before the payments that they have signed.
-func TestRotation(t *testing.T) {
-	w := newWorld(t)
-	w.deposit(ethsig.Address{}, 100)
-	w.settle(w.approvers...)
-	fresh := []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61), testKey(t, 62)}
-	w.rotate(fresh...)
-	for range 3 { // the contract has the keys after the first step, and the chain does not know that yet
-		if err := w.step(w.role("submitter", devchain.Key(3))); err != nil {
-			t.Errorf("a submitter while the new keys are on their way: %v", err)
-		}
-		w.mine()
-	}
-	w.withdraw(ethsig.Address{1}, "ETH", 30)
-	w.settle(fresh...)
-	if held := w.held(ethsig.Address{}, ethsig.Address{1}); held != "30" {
-		t.Errorf("the receiver has %s", held)
-	}
-	if b := w.bridge(); b.Version != w.st.KeysVersion() {
-		t.Errorf("the contract has version %d of the keys, the chain %d", b.Version, w.st.KeysVersion())
-	}
-}
-
-// Payments wait until the contract has the newest keys, also after two rotations. They do not wait until the listeners
-// have attested that.
-func TestPaymentsSoonAfterRotations(t *testing.T) {
-	w := newWorld(t)
-	w.deposit(ethsig.Address{}, 100)
-	w.settle(w.approvers...)
-	w.rotate(testKey(t, 50), testKey(t, 51), testKey(t, 52))
-	fresh := []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61), testKey(t, 62)}
-	w.rotate(fresh...)
-	w.withdraw(ethsig.Address{1}, "ETH", 30)
-	for _, k := range fresh[:quorum] {
-		w.try(w.role("approver", k))
-	}
-	for range 10 {
-		w.try(w.role("submitter", devchain.Key(3)))
-		w.mine()
-	}
-	if held := w.held(ethsig.Address{}, ethsig.Address{1}); held != "30" {
-		t.Errorf("the receiver has %s", held)
 	}
 }
 
@@ -290,7 +224,7 @@ func TestPaidBeforeRotation(t *testing.T) {
 		w.mine()
 	}
 	fresh := []*ethsig.PrivateKey{testKey(t, 60), testKey(t, 61), testKey(t, 62)}
-	w.rotate(fresh...)
+	w.install(w.withApprovers(fresh...))
 	w.withdraw(ethsig.Address{2}, "ETH", 20)
 	w.try(w.role("approver", fresh[0]))
 	if list, err := w.st.Withdrawals(testBridge, 0, 10); err != nil || len(list) != 2 || len(list[1].Approvals) != 1 {
@@ -335,9 +269,7 @@ func TestManyPayments(t *testing.T) {
 	s.step.(*submitter).maxInFlight = maxInFlight
 	for range 5 {
 		w.try(s)
-		if err := w.external.Mine(); err != nil {
-			t.Fatal(err)
-		}
+		w.external.Mine()
 	}
 	if held := w.held(ethsig.Address{}, ledger.Bridges(w.genesis)[0].Contract); held != "0" {
 		t.Errorf("the contract still holds %s after 5 blocks", held)

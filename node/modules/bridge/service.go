@@ -13,13 +13,11 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/server"
-	"github.com/baton-ha/baton/node/modules/bridge/evm"
 )
 
 // Node is a processor or a replica. Both embed *base.Backend, which has most of the methods.
 type Node interface {
 	Chain
-	ExecutedChain
 	States
 	Started() <-chan struct{}
 	NewSender(key client.PrivateKey) *client.Sender
@@ -28,7 +26,6 @@ type Node interface {
 
 // ServiceConfig has the keys and the links of a node. Each key gives it a role, and may be nil.
 type ServiceConfig struct {
-	ChainID string
 	// Processor signs payments. A replica has no such key, and asks the processors.
 	Processor *ethsig.PrivateKey
 	Listener  *ethsig.PrivateKey
@@ -43,7 +40,6 @@ type ServiceConfig struct {
 // Service is the part of the bridge that runs beside the chain: it answers clients, and runs the roles of its node.
 type Service struct {
 	*Reader
-	*Lookup
 	roles   *Roles // nil without any
 	started <-chan struct{}
 }
@@ -62,7 +58,6 @@ func Attach(n Node, cfg ServiceConfig) error {
 	if replica, ok := n.(interface{ Upstream() *client.Client }); ok {
 		s.payments = askProcessors{replica.Upstream()}
 	}
-	lookup := LookupConfig{ChainID: cfg.ChainID, Chain: n, Approver: cfg.Approver, Providers: map[string]evm.Config{}}
 	voter := func(key *ethsig.PrivateKey) *Voter {
 		if key == nil {
 			return nil
@@ -74,13 +69,7 @@ func Attach(n Node, cfg ServiceConfig) error {
 			Chain: n, Withdrawals: s.Reader, Logger: cfg.Logger, Links: cfg.Links,
 			Listener: voter(cfg.Listener), Approver: voter(cfg.Approver), Submitter: cfg.Submitter,
 		})
-		for _, l := range cfg.Links {
-			if l.Providers != nil {
-				lookup.Providers[l.Name] = evm.Config{URLs: l.Providers.URLs, Finality: l.Providers.Finality}
-			}
-		}
 	}
-	s.Lookup = NewLookup(lookup)
 	return n.AddService(s)
 }
 

@@ -22,8 +22,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// siegeDelay is the delay of a siege's contracts. Time passes in steps of tick, so no signed call comes in the last
-// seconds of a delay, where the clocks of the chains could disagree.
+// siegeDelay is the delay of a siege's contracts. Time passes in steps of tick.
 const (
 	siegeDelay = time.Hour
 	tick       = 25 * time.Minute
@@ -39,22 +38,15 @@ type siege struct {
 	thieves []*ethsig.PrivateKey
 	fund    *ethsig.PrivateKey
 
-	reader   *evm.Client
-	first    uint64                        // the external block that no fork replaces
-	running  map[*ethsig.PrivateKey]*Roles // the processes of listeners and approvers
-	hoarded  [][]byte                      // payments that the hacked processors have kept for later
-	proposed keyring                       // of the newest vote for new keys
-	made     uint64                        // the number of new keys
-	burgled  bool                          // the keys have to be replaced
-	spare    uint64                        // unordered payments that forks have removed, perhaps after a cover
+	reader  *evm.Client
+	first   uint64                        // the external block that no fork replaces
+	running map[*ethsig.PrivateKey]*Roles // the processes of listeners and approvers
+	hoarded [][]byte                      // payments that the hacked processors have kept for later
+	made    uint64                        // the number of new keys
+	spare   uint64                        // covered at the newest fork, which may have removed the loss
+	covered uint64                        // what the fund has lost
 
 	happened map[string]int // see effects
-}
-
-// keyring has the keys of the three groups.
-type keyring struct {
-	processor            *ethsig.PrivateKey
-	listeners, approvers []*ethsig.PrivateKey
 }
 
 // newSiege returns a siege whose contract pays 30 wei at once in a period. Without a delay it has no limit.
@@ -76,7 +68,6 @@ func newSiege(t *testing.T, seed uint64, delay time.Duration) *siege {
 	s.followState()
 	s.settle(s.approvers...)
 	s.first = s.head()
-	s.proposed = s.present()
 	return s
 }
 
@@ -128,42 +119,12 @@ func (s *siege) stepAll(role string, key *ethsig.PrivateKey) {
 	for _, l := range s.running[key].loops {
 		_ = s.step(l)
 	}
-	s.adoptKeys()
 }
 
-// pass puts the clocks of both chains forward.
+// pass puts the clock of the external chain forward.
 func (s *siege) pass(d time.Duration) {
-	s.nowMs = max(s.nowMs, s.st.TimeMs()) + d.Milliseconds()
 	s.external.Skip(d)
 	s.mine()
-}
-
-func (s *siege) present() keyring {
-	return keyring{s.processor, slices.Clone(s.listeners), slices.Clone(s.approvers)}
-}
-
-func (k keyring) all() []*ethsig.PrivateKey {
-	return slices.Concat([]*ethsig.PrivateKey{k.processor}, k.listeners, k.approvers)
-}
-
-func signerSet(keys []*ethsig.PrivateKey) chain.SignerSet {
-	set := chain.SignerSet{Quorum: quorum}
-	for _, k := range keys {
-		set.PublicKeys = append(set.PublicKeys, accountOf(k))
-	}
-	return set
-}
-
-// adoptKeys gives the roles the proposed keys when the chain has them. The attacker gets those of its places.
-func (s *siege) adoptKeys() {
-	sets := s.st.Sets(s.bridge())
-	has := slices.Concat([]ethsig.Address{sets.Processor}, sets.Listeners, sets.Approvers)
-	absent := func(k *ethsig.PrivateKey) bool { return !slices.Contains(has, k.Address()) }
-	if !slices.ContainsFunc(s.proposed.all(), absent) {
-		s.processor = s.proposed.processor
-		s.listeners = s.proposed.listeners
-		s.approvers = s.proposed.approvers
-	}
 }
 
 // groups returns the keys with which the operators vote for n groups.
@@ -173,99 +134,69 @@ func (s *siege) groups(n int) []*ethsig.PrivateKey {
 	return slices.Concat(groups[:n]...)
 }
 
-// order has two groups vote for keys, and for a change if that is not nil.
-func (s *siege) order(next keyring, change *ledger.Change) {
-	m := ledger.RotateMessage{
-		Version: s.st.KeysVersion() + 1, Processor: accountOf(next.processor), Listeners: signerSet(next.listeners),
-		Approvers: signerSet(next.approvers), Change: change,
-	}
-	digest := m.Digest(testChain, &s.bridge().Config)
-	for _, k := range s.groups(2) {
-		m.Signatures = []ledger.RotateSignature{{Bridge: testBridge, Signature: k.Sign(digest)}}
-		s.attempt(k, m)
-	}
-	s.adoptKeys()
-}
-
-func (s *siege) keysWait() bool {
-	pending, err := s.st.PendingKeys()
-	s.check(err)
-	return pending != nil
-}
-
-// replaceKey orders a new key for one place.
-func (s *siege) replaceKey() {
-	s.proposed = s.present()
-	switch i := s.rand.IntN(listeners); s.rand.IntN(3) {
+// changeBridge installs a new key for one place, or a new limit, and tells the chain. No fork removes that.
+// The attacker gets the keys of its places.
+func (s *siege) changeBridge(n uint64) {
+	next := s.present()
+	switch i := s.rand.IntN(listeners); n % 4 {
 	case 0:
-		s.proposed.processor = s.newKey()
+		next.processor = s.newKey()
 	case 1:
-		s.proposed.listeners[i] = s.newKey()
-	default:
-		s.proposed.approvers[i] = s.newKey()
+		next.listeners[i] = s.newKey()
+	case 2:
+		next.approvers[i] = s.newKey()
 	}
-	s.order(s.proposed, nil)
-}
-
-// guard has as many groups vote as the action needs.
-func (s *siege) guard(action ledger.EmergencyAction) {
-	g := s.guardState()
-	for _, k := range s.groups(action.Groups()) {
-		s.attempt(k, s.bridge().EmergencyVote(testChain, action, g.Round(action), k))
+	m := s.rotation(next)
+	if delay := s.bridge().Delay; n%4 == 3 && delay > 0 {
+		m.Bridges[0].Assets[0].Limit = chain.NewAmount(n / 2)
 	}
+	by := s.groups(2)
+	if s.guardState().PausedUntil > 0 {
+		by = s.groups(3)
+	}
+	s.configure(m, by...)
+	s.pass(siegeDelay)
+	s.configure(m, by...)
+	s.tellChain(m)
+	s.processor = next.processor
+	s.listeners = next.listeners
+	s.approvers = next.approvers
+	s.first = s.head()
 }
 
-func (s *siege) paused() bool {
-	p, err := s.st.Pause(testBridge)
-	s.check(err)
-	g := s.guardState()
-	return p.UntilMs > s.nowMs || g.Paused()
-}
+// diverged reports whether the chain has events that the contract does not have.
+func (s *siege) diverged() bool { return s.vote().From > 0 }
 
-// repair follows the guide: resume, resolve, and cover the rest. The processors are the operators' for the votes.
+// repair follows the guide: drop wrong events, burn what the thieves have, and cover the rest by a deposit. The
+// processors are the operators' for the votes.
 func (s *siege) repair() {
-	s.resume()
-	a := s.audit()
-	if a.Divergence != nil {
-		for _, r := range a.Divergence.OnChain {
-			if r.Event.Paid && !r.Withdrawal(&s.bridge().Config).Orders(&r.Event) {
-				s.spare += r.Event.Amount.Big().Uint64()
+	if s.diverged() {
+		s.resolve()
+	}
+	s.listen()
+	if s.bridge().Shortfalls[0].IsZero() {
+		return
+	}
+	var list []ledger.Burn
+	open, err := s.st.Withdrawals(testBridge, 0, 1000)
+	s.check(err)
+	for _, k := range s.thieves {
+		if has := s.number(s.balance(k, "ETH")); has > 0 {
+			list = append(list, ethOf(k, has))
+		}
+		for _, w := range open {
+			if w.Account == accountOf(k) && !w.Amount.IsZero() {
+				list = append(list, ledger.Burn{Withdrawal: w.ID, Asset: "ETH", Amount: w.Amount})
 			}
 		}
 	}
-	if a.Divergence != nil || len(s.bridge().Unordered) > 0 {
-		for _, m := range s.propose(s.fund) {
-			s.vote(m)
-		}
+	s.resolve(list...)
+	if rest := s.number(s.bridge().Shortfalls[0].String()); rest > 0 {
+		s.depositFor(1, s.fund, rest)
+		s.listen()
+		s.resolve(ethOf(s.fund, rest))
+		s.covered += rest
 	}
-	if missing := s.bridge().Missing["ETH"]; missing != nil && missing.Sign() > 0 {
-		s.depositFor(1, s.fund, missing.Uint64())
-		s.work()
-	}
-}
-
-func (s *siege) resume() {
-	if s.paused() {
-		s.guard(ledger.EmergencyResume)
-		s.work()
-	}
-}
-
-// vote repeats a vote until the listed amounts have arrived in their accounts, or nothing is missing any more.
-func (s *siege) vote(m ledger.ResolveMessage) {
-	for try := range 50 {
-		for _, k := range append(slices.Concat(s.listeners[1:], s.approvers[1:]), s.processor) {
-			s.attempt(k, m)
-		}
-		s.workFrom(0)
-		if b := s.bridge(); b.Resolutions > m.Resolutions || !b.Stopped() {
-			return
-		}
-		if s.resume(); try > 3 {
-			s.pass(3 * tick)
-		}
-	}
-	s.Fatalf("%+v is not decided: %v", m, send(s.Context(), account{s.world, s.processor}, m))
 }
 
 // censor is a hacked processor that keeps the approvals that it receives.
@@ -326,16 +257,12 @@ func (s *siege) lieAlone(thief *ethsig.PrivateKey, amount uint64) {
 		Amount: chain.NewAmount(amount),
 	}
 	s.attempt(s.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.Event{e}})
-	m := ledger.ResolveMessage{
-		Bridge: testBridge, Resolutions: b.Resolutions, History: b.History, LossAccount: accountOf(s.users[0]),
-		Events: b.Events,
-	}
+	m := ledger.ResolveMessage{Bridge: testBridge, Resolutions: b.Resolutions, From: 1}
 	for _, k := range []*ethsig.PrivateKey{s.listeners[0], s.approvers[0], s.processor} {
-		s.attempt(k, ledger.DisputeMessage{Bridge: testBridge, Resolutions: b.Resolutions, Diverged: amount%2 == 0})
 		s.attempt(k, m)
 	}
 	if s.bridge().Resolutions != b.Resolutions {
-		s.Fatal("B21: one group has resolved")
+		s.Fatal("B19: one group has resolved")
 	}
 }
 
@@ -343,8 +270,8 @@ func (s *siege) lieAlone(thief *ethsig.PrivateKey, amount uint64) {
 func (s *siege) lieAsQuorum(thief *ethsig.PrivateKey, amount uint64) {
 	b := s.bridge()
 	e := ledger.Event{Kind: ledger.KindDeposit, Account: accountOf(thief), Amount: chain.NewAmount(amount)}
-	if amount%4 == 1 && (s.keysWait() || b.Version < s.st.KeysVersion()) {
-		e = ledger.Event{Kind: ledger.KindConfigured, Version: b.Version + 1}
+	if amount%4 == 1 {
+		e = ledger.Event{Kind: ledger.KindConfigured, Version: b.Version}
 	} else if amount%3 == 0 {
 		e = ledger.Event{Kind: ledger.KindDone, Withdrawal: b.NextWithdrawal - 1, Paid: amount%2 == 0}
 		if w, _ := s.st.Withdrawal(testBridge, e.Withdrawal); w != nil {
@@ -394,13 +321,12 @@ func (s *siege) deceiveApprover() {
 
 // wantLoss requires that the watchers report at least this loss, unless the chains have diverged.
 func (s *siege) wantLoss(effect string, amount uint64) {
-	if amount == 0 || s.audit().Divergence != nil {
+	if amount == 0 || s.diverged() {
 		return
 	}
 	s.note(effect, true)
-	m := s.watchAs("submitter", devchain.Key(3))
-	if m["bridge_unordered_payments"] == 0 || m["bridge_surplus"] > float64(s.spare)-float64(amount) {
-		s.Fatalf("B24: %s of %d wei: %v", effect, amount, m)
+	if m := s.watchContract(); m["bridge_surplus"] > float64(s.spare)-float64(amount) {
+		s.Fatalf("B22: %s of %d wei: %v", effect, amount, m)
 	}
 }
 
@@ -408,16 +334,13 @@ func (s *siege) wantLoss(effect string, amount uint64) {
 func (s *siege) rob(amount uint64) {
 	before := s.number(s.held(ethsig.Address{}, burglar))
 	s.steal(s.bridge().NextWithdrawal-1+amount%3, amount/4)
-	s.burgled = true
 	s.wantLoss(sawTheft, s.number(s.held(ethsig.Address{}, burglar))-before)
 	b := s.bridge()
-	for _, m := range s.thiefVotes(s.users[0]) {
-		for _, k := range slices.Concat(s.groupKeys()[1:]...) {
-			s.attempt(k, m)
-		}
+	for _, k := range slices.Concat(s.groupKeys()[1:]...) {
+		s.attempt(k, ledger.ResolveMessage{Bridge: testBridge, Resolutions: b.Resolutions, From: 1})
 	}
 	if s.bridge().Resolutions != b.Resolutions {
-		s.Fatal("B21: two groups have resolved")
+		s.Fatal("B19: two groups have resolved")
 	}
 }
 

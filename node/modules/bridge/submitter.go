@@ -33,13 +33,11 @@ const (
 type submitter struct {
 	withdrawals WithdrawalReader
 	link        *Link
-	chain       Chain
 	payer       ethsig.Address
 	// maxInFlight is how many payments may be in flight.
 	maxInFlight int
 	// payments has the ready withdrawals. After a restart the delay of Link.Rank begins again.
 	payments map[uint64]*payment
-	turns    fairQueue
 
 	balance atomic.Uint64 // of payer in gwei, at balanceAt
 	// balanceAt is when the balance was last read.
@@ -68,11 +66,8 @@ func (s *submitter) step(ctx context.Context, b *ledger.Bridge, st *ledger.State
 	if err != nil {
 		return pause{}, fmt.Errorf("ask for a pause: %w", err)
 	}
-	if sent, err := s.guard(ctx, b, st, &guard); sent || err != nil {
-		return pause{poll: true}, err
-	}
-	if wait, err := s.configure(ctx, b, st); wait || err != nil || guard.Paused() {
-		return pause{poll: true}, err
+	if guard.Paused() || b.Stopped() {
+		return pause{poll: true}, nil
 	}
 	ready, err := s.ready(b, st)
 	if err != nil || len(ready) == 0 {
@@ -85,52 +80,6 @@ func (s *submitter) step(ctx context.Context, b *ledger.Bridge, st *ledger.State
 	return pause{poll: true}, s.pay(ctx, due)
 }
 
-// guard sends a signed call to pause, stop or resume, if the chain has one for the contract's round. It returns true
-// while that is on its way: no payment may overtake it.
-func (s *submitter) guard(ctx context.Context, b *ledger.Bridge, st *ledger.State, g *evm.GuardState) (bool, error) {
-	for _, action := range ledger.EmergencyActions() {
-		order, err := st.EmergencyCall(b.Name, action, g.Round(action))
-		if err != nil {
-			return false, err
-		}
-		if order == nil || action == ledger.EmergencyStop && g.HeldUntil == 0 {
-			continue // a group must not use up the gas with stops of nothing
-		}
-		_, err = s.link.External.Guard(ctx, order)
-		if _, refused := errors.AsType[*evm.RefusedError](err); refused {
-			continue // it is not the group's turn, the round has passed, or the contract has other keys yet
-		}
-		if err != nil && !waits(err) {
-			return true, fmt.Errorf("send the signed call to %s: %w", action, err)
-		}
-		return true, nil
-	}
-	return false, nil
-}
-
-// configure sends new keys to the contract: once to announce them, and again after the delay. It returns true while
-// payments have to wait, because the chain has keys that the contract does not have in any block.
-func (s *submitter) configure(ctx context.Context, b *ledger.Bridge, st *ledger.State) (bool, error) {
-	if order, err := st.ConfigureCall(b); err != nil || order == nil {
-		return false, err
-	}
-	keys, err := s.link.External.Keys(ctx)
-	if err != nil {
-		return true, fmt.Errorf("read the version of the contract's keys: %w", err)
-	}
-	next := *b
-	next.Version = max(b.Version, keys.Version) // the listeners may not have attested it yet
-	order, err := st.ConfigureCall(&next)
-	if err != nil || order == nil {
-		return false, err
-	}
-	s.link.counts.configure.Add(1)
-	if _, err := s.link.External.Configure(ctx, order); err != nil && !waits(err) {
-		return true, fmt.Errorf("send new keys to the contract: %w", err)
-	}
-	return order.Version <= st.KeysVersion(), nil
-}
-
 // ready returns the open withdrawals that a quorum has approved, by id.
 func (s *submitter) ready(b *ledger.Bridge, st *ledger.State) ([]ledger.Withdrawal, error) {
 	sets := st.Sets(b)
@@ -138,7 +87,7 @@ func (s *submitter) ready(b *ledger.Bridge, st *ledger.State) ([]ledger.Withdraw
 	if err != nil {
 		return nil, err
 	}
-	ready := slices.DeleteFunc(open, func(w ledger.Withdrawal) bool { return !approved(&w, &sets) || frozen(b, &w) })
+	ready := slices.DeleteFunc(open, func(w ledger.Withdrawal) bool { return !approved(&w, &sets) })
 	payments := make(map[uint64]*payment, len(ready))
 	first := time.Now().Add(time.Duration(s.link.Rank) * s.link.Patience)
 	for i := range ready {
@@ -151,7 +100,7 @@ func (s *submitter) ready(b *ledger.Bridge, st *ledger.State) ([]ledger.Withdraw
 	return ready, nil
 }
 
-// due returns the signed payments to send now: those in flight, and as many new ones as there is room for.
+// due returns the signed payments to send now: those in flight, and as many of the oldest others as there is room for.
 func (s *submitter) due(ctx context.Context, b *ledger.Bridge, ready []ledger.Withdrawal) ([]api.Withdrawal, error) {
 	ids := make([]uint64, len(ready))
 	for i := range ready {
@@ -161,19 +110,18 @@ func (s *submitter) due(ctx context.Context, b *ledger.Bridge, ready []ledger.Wi
 	if err != nil {
 		return nil, fmt.Errorf("ask for payments: %w", err)
 	}
-	var chosen []uint64
-	var waiting []*ledger.Withdrawal
+	var chosen, waiting []uint64
 	now := time.Now()
-	for i, id := range ids {
+	for _, id := range ids {
 		switch p := s.payments[id]; {
 		case paid[id] || now.Before(p.notBefore):
 		case p.inFlight:
 			chosen = append(chosen, id)
 		default:
-			waiting = append(waiting, &ready[i])
+			waiting = append(waiting, id)
 		}
 	}
-	chosen = append(chosen, s.turns.choose(b, waiting, s.maxInFlight-len(chosen))...)
+	chosen = append(chosen, waiting[:min(len(waiting), max(s.maxInFlight-len(chosen), 0))]...)
 	slices.Sort(chosen)
 	var due []api.Withdrawal
 	for len(chosen) > 0 {

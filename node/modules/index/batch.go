@@ -58,7 +58,7 @@ func newBatch() *batch {
 		closed: rows{ // one that was opened before the index began has no row yet
 			table: "withdrawals", columns: withdrawal + "closed_height, state",
 			conflict: "ON CONFLICT (bridge, id) DO UPDATE SET state = excluded.state, " +
-				"closed_height = excluded.closed_height",
+				"amount = excluded.amount, closed_height = excluded.closed_height",
 		},
 		supplies: map[string]*assetRow{}, closedAt: map[[2]any]int{},
 	}
@@ -122,7 +122,7 @@ func (b *batch) addEvent(e block.Event, height, index int64) error {
 		return b.updateWithdrawal(e, height, "paid")
 	case ledger.EventReturned:
 		return b.updateWithdrawal(e, height, "returned")
-	case ledger.EventReopened:
+	case ledger.EventReopened, ledger.EventReduced:
 		return b.updateWithdrawal(e, nil, "open")
 	}
 	if !chain.IsMovement(e.Type) {
@@ -142,8 +142,8 @@ func withdrawalRow(e block.Event, height any, state string) ([]any, error) {
 	return row, nil
 }
 
-// updateWithdrawal sets the state of a withdrawal, and the height of its end, which may be nil. A withdrawal can end
-// again after a resolution. One statement may change a row only once, so the batch keeps only the last update.
+// updateWithdrawal sets the state of a withdrawal, and the height of its end, which may be nil. A resolution can
+// reopen or reduce it. One statement may change a row only once, so the batch keeps only the last update.
 func (b *batch) updateWithdrawal(e block.Event, closedHeight any, state string) error {
 	row, err := withdrawalRow(e, closedHeight, state)
 	if err != nil {

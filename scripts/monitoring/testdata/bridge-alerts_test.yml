@@ -3,19 +3,6 @@ rule_files: [../bridge-alerts.yml]
 tests:
   - interval: 1m
     input_series:
-      - series: 'baton_bridge_unordered_payments{job="baton", instance="a", bridge="eth"}'
-        values: '0x9 1x20'
-    alert_rule_test:
-      - {alertname: BatonBridgeUnorderedPayment, eval_time: 5m}
-      - alertname: BatonBridgeUnorderedPayment
-        eval_time: 13m
-        exp_alerts:
-          - exp_labels: {job: baton, bridge: eth, severity: critical}
-            exp_annotations:
-              summary: "The contract of eth has made a payment that the chain did not order"
-              description: "Run `baton bridge direct pause` and `baton bridge direct stop`: BRIDGE.md, Stop a theft."
-  - interval: 1m
-    input_series:
       - series: 'baton_bridge_surplus{job="baton", instance="a", bridge="eth", asset="ETH"}'
         values: '0x9 -5x20'
     alert_rule_test:
@@ -26,7 +13,7 @@ tests:
           - exp_labels: {job: baton, bridge: eth, asset: ETH, severity: critical}
             exp_annotations:
               summary: "The contract of eth holds less than it owes"
-              description: "`baton bridge audit` names the loss. After a theft, run `baton bridge direct pause`."
+              description: "Unless the cause is known, run `baton bridge direct pause` now: BRIDGE.md, Stop a theft."
   - interval: 1m
     input_series:
       - series: 'baton_bridge_resolutions{job="baton", instance="a", bridge="eth"}'
@@ -42,58 +29,32 @@ tests:
               description: "Unless it is yours, keys are stolen: run `baton bridge direct pause`."
   - interval: 1m
     input_series:
-      - series: 'baton_bridge_held_seconds{job="baton", instance="a", bridge="eth"}'
+      - series: 'baton_bridge_held_seconds{job="baton", instance="a", bridge="eth", due="7"}'
         values: '0x9 3600x20'
     alert_rule_test:
       - {alertname: BatonBridgePaymentHeld, eval_time: 5m}
       - alertname: BatonBridgePaymentHeld
         eval_time: 12m
         exp_alerts:
-          - exp_labels: {job: baton, bridge: eth, severity: critical}
+          - exp_labels: {job: baton, bridge: eth, due: "7", severity: critical}
             exp_annotations:
               summary: "A payment above a limit waits in the contract of eth"
               description: >-
-                `baton bridge waiting` lists it. If it is a theft, run `baton bridge stop` and `baton bridge pause`.
+                `baton bridge waiting` lists it. If it is a theft, run `baton bridge direct pause` and `direct stop`.
   - interval: 1m
     input_series:
-      - series: 'baton_bridge_new_keys_seconds{job="baton", instance="a", bridge="eth"}'
+      - series: 'baton_bridge_new_keys_seconds{job="baton", instance="a", bridge="eth", due="7"}'
         values: '0x9 3600x20'
     alert_rule_test:
       - {alertname: BatonBridgeNewKeys, eval_time: 5m}
       - alertname: BatonBridgeNewKeys
         eval_time: 12m
         exp_alerts:
-          - exp_labels: {job: baton, bridge: eth, severity: critical}
+          - exp_labels: {job: baton, bridge: eth, due: "7", severity: critical}
             exp_annotations:
               summary: "New keys or a change wait for the bridge eth"
               description: >-
-                Check them with `baton bridge status` and `waiting`. Two groups can take them back in the delay.
-  - interval: 1m
-    input_series:
-      - series: 'baton_bridge_foreign_orders{job="baton", instance="a", bridge="eth"}'
-        values: '0x9 1x20'
-    alert_rule_test:
-      - {alertname: BatonBridgeForeignOrder, eval_time: 11m}
-      - alertname: BatonBridgeForeignOrder
-        eval_time: 13m
-        exp_alerts:
-          - exp_labels: {job: baton, bridge: eth, severity: critical}
-            exp_annotations:
-              summary: "An order that the chain does not have waits in the contract of eth"
-              description: "Unless it is from `baton bridge direct`, keys are stolen. `baton bridge waiting` lists it."
-  - interval: 1m
-    input_series:
-      - series: 'baton_bridge_keys_differ{job="baton", instance="a", bridge="eth"}'
-        values: '0x9 1x20'
-    alert_rule_test:
-      - {alertname: BatonBridgeKeysDiffer, eval_time: 12m}
-      - alertname: BatonBridgeKeysDiffer
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: {job: baton, bridge: eth, severity: critical}
-            exp_annotations:
-              summary: "The contract of eth has a version of the keys that the chain does not have"
-              description: "Payments or the next rotation fail. BRIDGE.md has the steps, under Repair keys that differ."
+                Check them with `baton bridge waiting`. Unless they are yours, run `baton bridge direct pause`.
   - interval: 1m
     input_series:
       - series: 'baton_bridge_diverged{job="baton", instance="a", bridge="eth"}'
@@ -118,8 +79,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: baton, bridge: eth, severity: critical}
             exp_annotations:
-              summary: "The assets of eth do not move"
-              description: "`baton bridge status` shows why: BRIDGE.md, End the stop of a bridge."
+              summary: "The bridge eth pays nothing"
+              description: "`baton bridge status` shows why: BRIDGE.md, Resolve a divergence or a shortfall."
   - interval: 1m
     input_series:
       - series: 'baton_bridge_listener_outvoted{job="baton", instance="a", bridge="eth", listener="0x01"}'
@@ -149,7 +110,7 @@ tests:
             exp_annotations:
               summary: "The contract of eth is paused"
               description: >-
-                The pause ends by itself, so remove its cause soon. Two groups can end it with `baton bridge resume`.
+                The pause ends by itself, so remove its cause soon: BRIDGE.md, Stop a theft.
   - interval: 1m
     input_series:
       - series: 'baton_bridge_listener_ahead{job="baton", instance="a", bridge="eth", listener="0x01"}'
@@ -183,7 +144,7 @@ tests:
           - exp_labels: {job: baton, bridge: eth, severity: warning}
             exp_annotations:
               summary: "Final events of eth are not executed"
-              description: "Too few listeners work. `baton bridge status` shows how far each one is."
+              description: "Too few listeners work, or the chain lacks a change. See `baton bridge status`."
   - interval: 1m
     input_series:
       - series: 'baton_bridge_oldest_seconds{job="baton", instance="a", bridge="eth"}'
@@ -199,7 +160,7 @@ tests:
             exp_annotations:
               summary: "A withdrawal of eth has been open for more than an hour"
               description: >-
-                If `baton bridge show` calls it open, check the approvers. If it is approved, check the submitters.
+                If the status page calls it open, check the approvers. If it is approved, check the submitters.
   - interval: 1m
     input_series:
       - series: 'baton_bridge_rpc_errors_total{job="baton", instance="a", bridge="eth"}'
@@ -226,3 +187,16 @@ tests:
             exp_annotations:
               summary: "Submitter a has less than 0.1 Ether for eth"
               description: "Send Ether to its address, which `baton key show --json` prints."
+  - interval: 1m
+    input_series:
+      - series: 'baton_bridge_returned_in_a_row{job="baton", instance="a", bridge="eth", asset="T"}'
+        values: '2x9 3x20'
+    alert_rule_test:
+      - {alertname: BatonBridgeWithdrawalsReturn, eval_time: 5m}
+      - alertname: BatonBridgeWithdrawalsReturn
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, bridge: eth, asset: T, severity: warning}
+            exp_annotations:
+              summary: "The withdrawals of T keep returning"
+              description: "Its transfer may need more gas than pay_gas: BRIDGE.md, Change keys or settings."

@@ -65,7 +65,7 @@ func (a *args) sets(i int) ledger.Sets {
 		return members
 	}
 	var limits []chain.Amount
-	at := i + a.offset(i+9)
+	at := i + a.offset(i+10)
 	for n := range a.small(at) {
 		limits = append(limits, a.Amount(at+1+n))
 	}
@@ -74,6 +74,7 @@ func (a *args) sets(i int) ledger.Sets {
 		PayGas:    uint32(a.Uint(i + 3)),
 		Delay:     uint32(a.Uint(i + 4)),
 		Closed:    a.Uint(i+5) != 0,
-		Listeners: list(6), Approvers: list(7), Tokens: list(8), Limits: limits,
+		Terms:     a.Word(i + 6),
+		Listeners: list(7), Approvers: list(8), Tokens: list(9), Limits: limits,
 	}
 }

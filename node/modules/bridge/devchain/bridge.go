@@ -46,14 +46,14 @@ func deploy(address ethsig.Address, data []byte) (*bridge, func() ethwire.Log, e
 	}
 	a := args{Words: contract.Words{Data: encoded}}
 	b := &bridge{
-		version: a.Uint(1), histories: make([][32]byte, 1),
-		address: address, chainHash: a.Word(0), paid: make(map[uint64]bool),
+		histories: make([][32]byte, 1),
+		address:   address, chainHash: a.Word(0), paid: make(map[uint64]bool),
 		checked: make(map[signed]ethsig.Address),
 		guardState: guardState{
 			quotas: make(map[ethsig.Address]quota), waits: make(map[[32]byte]wait), held: make(map[uint64]bool),
 		},
 	}
-	apply, err := b.configureTo(a.sets(a.offset(2)), a.Failed)
+	apply, err := b.configureTo(a.sets(a.offset(1)), a.Failed)
 	return b, apply, err
 }
 
@@ -148,12 +148,12 @@ func (b *bridge) withdraw(l *accounting, sender ethsig.Address, w *ledger.Withdr
 	}
 	waited, held := b.waits[digest]
 	after, fits := b.spend(l.now, w.Token, w.Amount)
-	stopped := held && waited.stops != b.stops
+	stopped := held && waited.round != b.stops
 	switch {
 	case !held && !fits:
 		return func() ethwire.Log {
 			b.held[w.ID] = true
-			b.heldUntil = b.beginWait(l, digest)
+			b.heldUntil = b.beginWait(l, digest, b.stops)
 			held := contract.Held{Withdrawal: w.ID, Token: w.Token, To: w.To, Amount: w.Amount, Until: b.heldUntil}
 			return held.Log(b.address)
 		}, nil
@@ -189,11 +189,15 @@ func (b *bridge) configure(l *accounting, next ledger.Sets, signatures []byte,
 	}
 	hash := next.Hash()
 	digest := b.domain().Configure(b.version+1, hash)
-	if len(b.groups(digest, signatures)) < 2 {
+	groups := len(b.groups(digest, signatures))
+	if groups < 2 {
 		return nil, refusal("BadSignatures")
 	}
+	if groups < allGroups && (l.now < b.pausedUntil || b.unanimous) {
+		return nil, refusal("NeedsAllGroups")
+	}
 	if hash != b.setsHash {
-		if announce, err := b.announce(l, digest, hash); announce != nil || err != nil {
+		if announce, err := b.announce(l, digest, hash, groups == allGroups); announce != nil || err != nil {
 			return announce, err
 		}
 	}
@@ -224,6 +228,7 @@ func (b *bridge) configureTo(s ledger.Sets, failed bool) (func() ethwire.Log, er
 		b.setsHash = s.Hash()
 		b.roles = roles
 		b.keysAt = 0
+		b.unanimous = false
 		return b.record(ledger.Event{Kind: ledger.KindConfigured, Version: b.version, Sets: b.setsHash})
 	}, nil
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -57,19 +56,16 @@ type Config struct {
 	Period time.Duration
 	// FinalAfter is the number of confirmations after which a block is final. Default: 2.
 	FinalAfter uint64
-	// File keeps the chain. If it is empty, the chain is only in memory.
-	File string
 }
 
 // Chain is a chain of one process. It is safe for concurrent use.
 type Chain struct {
 	config Config
-	file   *os.File
 
 	mu         sync.Mutex
 	number     uint64        // of the newest block
 	now        uint64        // time of the newest block, in Unix seconds
-	times      []blockTime   // the blocks since the start that are later than the one before
+	times      []blockTime   // the blocks that are later than the one before
 	ahead      time.Duration // of the machine's clock
 	blocks     []block       // those with transactions
 	accounting *accounting
@@ -90,7 +86,7 @@ type signedTx struct {
 	sender ethsig.Address
 }
 
-// New opens the chain. It makes blocks only in [Chain.Run] and [Chain.Mine].
+// New returns an empty chain. It makes blocks only in [Chain.Run] and [Chain.Mine].
 func New(config Config) (*Chain, error) {
 	if config.Period < 0 {
 		return nil, fmt.Errorf("the period of the blocks is %v: want more than 0", config.Period)
@@ -98,52 +94,37 @@ func New(config Config) (*Chain, error) {
 	config.Period = cmp.Or(config.Period, 200*time.Millisecond)
 	config.FinalAfter = cmp.Or(config.FinalAfter, 2)
 	c := &Chain{config: config}
-	if config.File != "" {
-		if err := c.open(config.File); err != nil {
-			return nil, fmt.Errorf("the file of the chain: %w", err)
-		}
-	}
 	c.accounting = replay(c.blocks)
 	c.times = []blockTime{{c.number, c.now}}
 	return c, nil
 }
 
-// Close closes the file.
-func (c *Chain) Close() error {
-	if c.file == nil {
-		return nil
-	}
-	return c.file.Close()
-}
-
-// Run makes a block every [Config.Period], until the context ends or a write fails.
-func (c *Chain) Run(ctx context.Context) error {
+// Run makes a block every [Config.Period], until the context ends.
+func (c *Chain) Run(ctx context.Context) {
 	t := time.NewTicker(c.config.Period)
 	defer t.Stop()
 	for {
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-t.C:
-			if err := c.Mine(); err != nil {
-				return err
-			}
+			c.Mine()
 		}
 	}
 }
 
 // Mine makes a block with all transactions that can be executed.
-func (c *Chain) Mine() error {
+func (c *Chain) Mine() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mine(uint64(time.Now().Add(c.ahead).Unix()))
+	c.mine(uint64(time.Now().Add(c.ahead).Unix()))
 }
 
 // MineAt is [Chain.Mine] for a block of this Unix time, or of the time of the block before if that is later.
-func (c *Chain) MineAt(seconds uint64) error {
+func (c *Chain) MineAt(seconds uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mine(seconds)
+	c.mine(seconds)
 }
 
 // Skip puts the clock of later blocks forward.
@@ -153,7 +134,7 @@ func (c *Chain) Skip(d time.Duration) {
 	c.ahead += d
 }
 
-func (c *Chain) mine(seconds uint64) error {
+func (c *Chain) mine(seconds uint64) {
 	if seconds > c.now {
 		c.now = seconds
 		c.times = append(c.times, blockTime{c.number + 1, seconds})
@@ -172,21 +153,19 @@ func (c *Chain) mine(seconds uint64) error {
 		})
 	}
 	c.number = b.number
-	if len(b.txs) == 0 {
-		return nil
+	if len(b.txs) > 0 {
+		c.blocks = append(c.blocks, b)
 	}
-	c.blocks = append(c.blocks, b)
-	return c.write(b)
 }
 
 // Reorg replaces the newest blocks by empty ones. Their transactions wait for a block again, unless forget is set.
-func (c *Chain) Reorg(depth uint64, forget bool) error {
+func (c *Chain) Reorg(depth uint64, forget bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	first := c.number + 1 - min(depth, c.number)
 	at := slices.IndexFunc(c.blocks, func(b block) bool { return b.number >= first })
 	if at < 0 {
-		return nil
+		return
 	}
 	var removed []*signedTx
 	for _, b := range c.blocks[at:] {
@@ -198,7 +177,6 @@ func (c *Chain) Reorg(depth uint64, forget bool) error {
 	c.blocks = slices.Clone(c.blocks[:at])
 	c.accounting = replay(c.blocks)
 	c.accounting.now = c.now
-	return c.write(block{number: first})
 }
 
 func replay(blocks []block) *accounting {
@@ -212,7 +190,7 @@ func replay(blocks []block) *accounting {
 	return l
 }
 
-// timeOf returns the time of a block, 0 for one before the start of the process.
+// timeOf returns the time of a block.
 func (c *Chain) timeOf(number uint64) uint64 {
 	for _, b := range slices.Backward(c.times) {
 		if b.number <= number {

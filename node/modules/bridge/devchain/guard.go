@@ -16,6 +16,7 @@ type guardState struct {
 	pauses, stops                  uint64
 	held                           map[uint64]bool // by withdrawal
 	waitingSince                   uint64          // a block
+	unanimous                      bool
 	nextPause                      [3]uint64
 	quotas                         map[ethsig.Address]quota
 	waits                          map[[32]byte]wait
@@ -27,7 +28,9 @@ type quota struct {
 	until uint64
 }
 
-type wait struct{ until, stops uint64 }
+type wait struct{ until, round uint64 }
+
+const allGroups = 3
 
 // spend returns the quota of a token after a payment, and whether the limit allows the payment now.
 func (b *bridge) spend(now uint64, token ethsig.Address, amount chain.Amount) (quota, bool) {
@@ -50,14 +53,15 @@ func (b *bridge) spend(now uint64, token ethsig.Address, amount chain.Amount) (q
 }
 
 // announce is _hasWaited of Bridge.sol. Both results are nil if the signed call for sets is due.
-func (b *bridge) announce(l *accounting, digest, hash [32]byte) (func() ethwire.Log, error) {
+func (b *bridge) announce(l *accounting, digest, hash [32]byte, byAll bool) (func() ethwire.Log, error) {
 	waited, announced := b.waits[digest]
 	switch {
 	case b.sets.Delay == 0:
-	case !announced:
+	case !announced || waited.round != b.pauses && !b.unanimous:
 		return func() ethwire.Log {
-			b.keysAt = b.beginWait(l, digest)
-			order := contract.Announced{Version: b.version + 1, Sets: hash, Until: b.keysAt}
+			b.keysAt = b.beginWait(l, digest, b.pauses)
+			b.unanimous = byAll
+			order := contract.Announced{Version: b.version + 1, Sets: hash, Until: b.keysAt, Unanimous: byAll}
 			return order.Log(b.address)
 		}, nil
 	case l.now < waited.until:
@@ -66,12 +70,12 @@ func (b *bridge) announce(l *accounting, digest, hash [32]byte) (func() ethwire.
 	return nil, nil
 }
 
-func (b *bridge) beginWait(l *accounting, digest [32]byte) (until uint64) {
+func (b *bridge) beginWait(l *accounting, digest [32]byte, round uint64) (until uint64) {
 	if b.heldUntil == 0 && b.keysAt == 0 {
 		b.waitingSince = l.number
 	}
 	until = l.now + uint64(b.sets.Delay)
-	b.waits[digest] = wait{until, b.stops}
+	b.waits[digest] = wait{until, round}
 	return until
 }
 
@@ -107,21 +111,24 @@ func (b *bridge) guard(now uint64, action ledger.EmergencyAction, signatures []b
 		round = &b.stops
 	}
 	groups := b.groups(b.domain().Guard(action, *round), signatures)
-	if action < ledger.EmergencyPause || action > ledger.EmergencyStop || len(groups) < action.Groups() {
+	if action < ledger.EmergencyPause || action > ledger.EmergencyStop || len(groups) == 0 {
 		return nil, refusal("BadSignatures")
 	}
 	turn := slices.IndexFunc(groups, func(g int) bool { return now >= b.nextPause[g] })
-	if action == ledger.EmergencyPause && turn < 0 {
+	if action == ledger.EmergencyPause && turn < 0 && len(groups) < allGroups {
 		return nil, refusal("TooEarly")
 	}
 	return func() ethwire.Log {
 		switch action {
 		case ledger.EmergencyPause:
-			length := ledger.PauseSeconds(b.sets.Delay)
+			length := uint64(b.sets.Delay) + 24*60*60
 			b.pausedUntil = max(b.pausedUntil, now+length)
-			b.nextPause[groups[turn]] = now + 2*length
-		case ledger.EmergencyResume:
-			b.pausedUntil = 0
+			if len(groups) < allGroups {
+				b.nextPause[groups[turn]] = now + 2*length
+			}
+			if !b.unanimous {
+				b.keysAt = 0
+			}
 		case ledger.EmergencyStop:
 			clear(b.held)
 			b.heldUntil = 0

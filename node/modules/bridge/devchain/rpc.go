@@ -37,6 +37,21 @@ type callParams struct {
 	Data  ethwire.Data    `json:"data"`
 }
 
+// Start runs a chain in this process until ctx ends, and returns its URL. period is the time between two
+// blocks, 0 for the default.
+func Start(ctx context.Context, period time.Duration) (string, error) {
+	c, err := New(Config{Period: period})
+	if err != nil {
+		return "", err
+	}
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", err
+	}
+	go func() { _ = c.Serve(ctx, l) }() // it ends with ctx
+	return "http://" + l.Addr().String(), nil
+}
+
 // Serve answers requests on l during [Chain.Run], and closes l. It returns early if l fails.
 func (c *Chain) Serve(ctx context.Context, l net.Listener) error {
 	ctx, end := context.WithCancel(ctx)
@@ -46,7 +61,8 @@ func (c *Chain) Serve(ctx context.Context, l net.Listener) error {
 		_ = server.Serve(l) // it ends with Close, or when l fails
 		end()
 	}()
-	return errors.Join(c.Run(ctx), server.Close())
+	c.Run(ctx)
+	return server.Close()
 }
 
 // ServeHTTP answers JSON-RPC requests. POST /reorg?depth=N calls [Chain.Reorg], with &forget=true to forget the
@@ -58,12 +74,11 @@ func (c *Chain) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if r.URL.Path == "/reorg" {
 		depth, err := strconv.ParseUint(r.FormValue("depth"), 10, 64)
-		if err == nil {
-			err = c.Reorg(depth, r.FormValue("forget") == "true")
-		}
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
 		}
+		c.Reorg(depth, r.FormValue("forget") == "true")
 		return
 	}
 	var q request

@@ -5,17 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/http"
 	"net/url"
-	"reflect"
 	"strconv"
 	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
-	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // Config describes a contract and the way to it.
@@ -33,7 +32,7 @@ type Config struct {
 	Finality string
 	// Key pays for transactions. It may be nil if none are sent.
 	Key *ethsig.PrivateKey
-	// MaxFeeGwei bounds the fee for a unit of gas. Default: 200.
+	// MaxFeeGwei bounds the fee for a unit of gas. Default: 200. See [AnyFee].
 	MaxFeeGwei uint64
 	// Patience is the time after which a transaction that is in no block gets a higher fee. Default: 1 minute.
 	Patience time.Duration
@@ -42,6 +41,10 @@ type Config struct {
 	// Dial connects to the providers. Nil is the network of the machine. Tests use it to run in virtual time.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
+
+// AnyFee is the [Config.MaxFeeGwei] of an emergency. It is over 4 Ether for a unit of gas, so it only keeps the sums of
+// fees from overflowing.
+const AnyFee = math.MaxUint64 / 4 / gwei
 
 // Validate returns all problems of the config.
 func (c *Config) Validate() error {
@@ -156,83 +159,17 @@ func (c *Client) try(ctx context.Context, operation func(*provider) error) error
 	return errors.Join(problems...)
 }
 
-// ErrProvidersDiffer is returned when two providers give different answers about the same block.
-var ErrProvidersDiffer = errors.New("the providers give different answers")
-
-// each runs the operation with every provider, up to the first error.
-func (c *Client) each(ctx context.Context, operation func(*provider) error) error {
-	for i, p := range c.providers {
-		err := p.check(ctx, c.config.ChainID)
-		if err == nil {
-			err = operation(p)
-		}
-		if err != nil {
-			c.Close() // as in try
-			return fmt.Errorf("provider %d: %w", i+1, err)
-		}
-	}
-	return nil
-}
-
-// agree asks every provider, and returns their common answer (PROTOCOL B25).
-func agree[T any](ctx context.Context, c *Client, ask func(*provider) (T, error)) (T, error) {
-	var first, none T
-	err := c.each(ctx, func(p *provider) error {
-		answer, err := ask(p)
-		if p == c.providers[0] {
-			first = answer
-		} else if err == nil && !reflect.DeepEqual(answer, first) {
-			return ErrProvidersDiffer
-		}
+// ask is [Client.try] for an operation with a result.
+func ask[T any](ctx context.Context, c *Client, question func(*provider) (T, error)) (answer T, err error) {
+	err = c.try(ctx, func(p *provider) error {
+		answer, err = question(p)
 		return err
 	})
-	if err != nil {
-		return none, err
-	}
-	return first, nil
-}
-
-// agreeOnNewest is agree for a question about the newest block, final or not.
-func agreeOnNewest[T any](ctx context.Context, c *Client, ask func(*provider, uint64) (T, error)) (none T, _ error) {
-	head, err := c.newest(ctx, finality{tag: latest})
-	if err != nil {
-		return none, err
-	}
-	return agree(ctx, c, func(p *provider) (T, error) { return ask(p, head) })
-}
-
-// newest returns the newest block that is final for any provider, as soon as it is final for all. With an older
-// block, one provider could hide recent events.
-func (c *Client) newest(ctx context.Context, f finality) (newest uint64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
-	defer cancel()
-	has := map[*provider]uint64{}
-	if err := c.each(ctx, func(p *provider) (err error) {
-		has[p], err = p.final(ctx, f)
-		newest = max(newest, has[p])
-		return err
-	}); err != nil {
-		return 0, err
-	}
-	return newest, c.each(ctx, func(p *provider) (err error) {
-		for err == nil && has[p] < newest {
-			if !wait.Sleep(ctx, 100*time.Millisecond) {
-				return fmt.Errorf("it is at block %d, and another provider at block %d", has[p], newest)
-			}
-			has[p], err = p.final(ctx, f)
-		}
-		return err
-	})
+	return answer, err
 }
 
 // use lets the next operation begin with provider n. After the last one comes the first.
 func (c *Client) use(n int) { c.first.Store(int64(n % len(c.providers))) }
-
-// head returns the number of the block with this tag.
-func (p *provider) head(ctx context.Context, tag string) (uint64, error) {
-	b, err := p.block(ctx, tag)
-	return uint64(b.Number), err
-}
 
 type block struct {
 	Number  ethwire.Quantity `json:"number"`
@@ -246,7 +183,8 @@ func (p *provider) block(ctx context.Context, tag string) (b block, err error) {
 
 // final returns the number of the newest final block.
 func (p *provider) final(ctx context.Context, f finality) (uint64, error) {
-	n, err := p.head(ctx, f.tag)
+	b, err := p.block(ctx, f.tag)
+	n := uint64(b.Number)
 	return n - min(n, f.confirmations), err
 }
 

@@ -19,29 +19,23 @@ type Deployment struct {
 	Tx       [32]byte
 }
 
-// DeployFrom is [Client.Deploy] for a running chain.
-func (c *Client) DeployFrom(ctx context.Context, origin contract.Origin, sets ledger.Sets) (Deployment, error) {
-	r, err := c.execute(ctx, nil, nil, contract.DeployFrom(c.config.Chain, origin, &sets))
+// Deploy creates a contract with these sets for the baton chain [Config.Chain].
+func (c *Client) Deploy(ctx context.Context, sets ledger.Sets) (Deployment, error) {
+	r, err := c.execute(ctx, nil, nil, contract.Deploy(c.config.Chain, &sets))
 	if err != nil {
 		return Deployment{}, err
 	}
 	if r.ContractAddress == nil {
 		return Deployment{}, errors.New("the receipt has no address of a contract")
 	}
-	d := Deployment{Contract: *r.ContractAddress, Tx: r.TransactionHash}
-	d.Block, err = c.CheckDeployment(ctx, d.Contract, d.Tx, origin, sets) // only one provider has named the address
-	return d, err
+	return Deployment{Contract: *r.ContractAddress, Block: uint64(r.BlockNumber), Tx: r.TransactionHash}, nil
 }
 
-// CheckDeployment returns the block of a transaction if that has created a contract as [Client.DeployFrom] does. The
+// CheckDeployment returns the block of a transaction if that has created a contract as [Client.Deploy] does. The
 // code alone proves nothing: another constructor could have given roles to other keys.
-func (c *Client) CheckDeployment(ctx context.Context, address ethsig.Address, tx ethwire.Hash, origin contract.Origin,
-	sets ledger.Sets,
+func (c *Client) CheckDeployment(ctx context.Context, address ethsig.Address, tx ethwire.Hash, sets ledger.Sets,
 ) (block uint64, err error) {
-	if _, err := c.newest(ctx, finality{tag: latest}); err != nil { // a provider may not have the block yet
-		return 0, err
-	}
-	return agree(ctx, c, func(p *provider) (uint64, error) {
+	return ask(ctx, c, func(p *provider) (uint64, error) {
 		var r receipt
 		var sent struct {
 			Input ethwire.Data `json:"input"`
@@ -53,8 +47,8 @@ func (c *Client) CheckDeployment(ctx context.Context, address ethsig.Address, tx
 		if r.Status != 1 || r.ContractAddress == nil || *r.ContractAddress != address {
 			return 0, fmt.Errorf("transaction %s has not created %s", tx, address)
 		}
-		if !bytes.Equal(sent.Input, contract.DeployFrom(c.config.Chain, origin, &sets)) {
-			return 0, fmt.Errorf("%s was created with other code, keys, tokens or origin", address)
+		if !bytes.Equal(sent.Input, contract.Deploy(c.config.Chain, &sets)) {
+			return 0, fmt.Errorf("%s was created with other code, keys or settings", address)
 		}
 		return uint64(r.BlockNumber), nil
 	})

@@ -10,10 +10,9 @@
 //
 // # Providers
 //
-// Every provider has to give the same answer about events, history, holdings, waiting calls and deployments. For all
-// else, such as a transaction, a Client uses one provider. After an error it repeats the operation with the next one,
-// and stays there. Each provider must have the expected chain id. Answers have a size limit and a time limit. If a
-// provider refuses a long range of blocks, the client asks for a shorter one.
+// A Client uses one provider at a time. After an error it repeats the operation with the next one, and stays there.
+// Each provider must have the expected chain id. Answers have a size limit and a time limit. If a provider refuses
+// a long range of blocks, the client asks for a shorter one.
 //
 // Events carry the contract's running hash, and the client checks it. This finds missing and damaged events. It does
 // not find a provider that invents a consistent history. The bridge is safe against that as long as its approvers use

@@ -34,11 +34,13 @@ type History struct {
 // History returns the history up to an event in the newest final block. If that block does not have the event, the
 // result has fewer events. start is the block of the contract's deployment.
 func (c *Client) History(ctx context.Context, id, start uint64) (History, error) {
-	final, err := c.newest(ctx, c.finality)
-	if err != nil || final < start {
-		return History{Block: final}, err
-	}
-	return agree(ctx, c, func(p *provider) (History, error) { return c.history(ctx, p, id, final) })
+	return ask(ctx, c, func(p *provider) (History, error) {
+		final, err := p.final(ctx, c.finality)
+		if err != nil || final < start {
+			return History{Block: final}, err
+		}
+		return c.history(ctx, p, id, final)
+	})
 }
 
 func (c *Client) history(ctx context.Context, p *provider, id, block uint64) (History, error) {
@@ -54,7 +56,7 @@ func (c *Client) history(ctx context.Context, p *provider, id, block uint64) (Hi
 // none, which is no error. The search ends at block start. Events returns [ErrNoLog] if the contract counts an event
 // that the provider does not return.
 func (c *Client) Events(ctx context.Context, after, start uint64, limit int) ([]ledger.Event, error) {
-	final, err := c.newest(ctx, c.finality)
+	final, err := ask(ctx, c, func(p *provider) (uint64, error) { return p.final(ctx, c.finality) })
 	if err != nil || final < start {
 		return nil, err
 	}
@@ -63,7 +65,7 @@ func (c *Client) Events(ctx context.Context, after, start uint64, limit int) ([]
 
 // EventsUntil is [Client.Events] for the blocks up to end, final or not.
 func (c *Client) EventsUntil(ctx context.Context, after, start, end uint64, limit int) ([]ledger.Event, error) {
-	return agree(ctx, c, func(p *provider) ([]ledger.Event, error) {
+	return ask(ctx, c, func(p *provider) ([]ledger.Event, error) {
 		last, err := c.history(ctx, p, after+uint64(min(limit, maxEvents)), end)
 		if err != nil || last.Events <= after {
 			return nil, err

@@ -19,14 +19,14 @@ type GuardState struct {
 	HeldUntil uint64
 	// KeysAt is when the newest announced sets are due. It is 0 if none are announced.
 	KeysAt uint64
-	// Pauses counts the pauses and their ends, and Stops the stops.
+	// Pauses counts the pauses, and Stops the stops.
 	Pauses, Stops uint64
 }
 
 // Paused reports whether the contract refuses deposits and payments.
 func (g *GuardState) Paused() bool { return g.Now < g.PausedUntil }
 
-// Round returns the round that a vote for the action has to name.
+// Round returns the round that a signature for the action has to name.
 func (g *GuardState) Round(action ledger.EmergencyAction) uint64 {
 	if action == ledger.EmergencyStop {
 		return g.Stops
@@ -35,12 +35,8 @@ func (g *GuardState) Round(action ledger.EmergencyAction) uint64 {
 }
 
 // GuardState reads the newest block, final or not.
-func (c *Client) GuardState(ctx context.Context) (g GuardState, err error) {
-	err = c.try(ctx, func(p *provider) error {
-		g, err = c.guardState(ctx, p, latest)
-		return err
-	})
-	return g, err
+func (c *Client) GuardState(ctx context.Context) (GuardState, error) {
+	return ask(ctx, c, func(p *provider) (GuardState, error) { return c.guardState(ctx, p, latest) })
 }
 
 func (c *Client) guardState(ctx context.Context, p *provider, block any) (GuardState, error) {
@@ -52,8 +48,15 @@ func (c *Client) guardState(ctx context.Context, p *provider, block any) (GuardS
 // Waiting returns the signed calls that wait in the newest block, final or not. It reads all logs since the last time
 // that none did.
 func (c *Client) Waiting(ctx context.Context) (contract.Waiting, error) {
-	return agreeOnNewest(ctx, c, func(p *provider, head uint64) (w contract.Waiting, err error) {
+	return ask(ctx, c, func(p *provider) (w contract.Waiting, err error) {
+		head, err := p.final(ctx, finality{tag: latest})
+		if err != nil {
+			return w, err
+		}
 		g, err := c.guardState(ctx, p, ethwire.Quantity(head))
+		if g.Paused() {
+			w.PausedUntil = g.PausedUntil
+		}
 		if err != nil || g.HeldUntil == 0 && g.KeysAt == 0 {
 			return w, err
 		}
@@ -80,38 +83,12 @@ type Keys struct {
 }
 
 // Keys reads the newest block, final or not.
-func (c *Client) Keys(ctx context.Context) (k Keys, err error) {
-	err = c.try(ctx, func(p *provider) error {
-		k, err = c.keys(ctx, p, latest)
-		return err
+func (c *Client) Keys(ctx context.Context) (Keys, error) {
+	return ask(ctx, c, func(p *provider) (Keys, error) {
+		w, err := p.views(ctx, c.config.Contract, latest, "version", "sets")
+		k := Keys{Version: w.Uint(0), Hash: w.Word(1)}
+		return k, checked(w, err)
 	})
-	return k, err
-}
-
-func (c *Client) keys(ctx context.Context, p *provider, block any) (Keys, error) {
-	w, err := p.views(ctx, c.config.Contract, block, "version", "sets")
-	k := Keys{Version: w.Uint(0), Hash: w.Word(1)}
-	return k, checked(w, err)
-}
-
-// AgreedKeys is [Client.Keys] for a signer: all providers must give the same answer (PROTOCOL B25).
-func (c *Client) AgreedKeys(ctx context.Context) (Keys, error) {
-	return agreeOnNewest(ctx, c, func(p *provider, head uint64) (Keys, error) {
-		return c.keys(ctx, p, ethwire.Quantity(head))
-	})
-}
-
-// AgreedRound is [GuardState.Round] for a signer: all providers must give the same answer (PROTOCOL B25).
-func (c *Client) AgreedRound(ctx context.Context, action ledger.EmergencyAction) (uint64, error) {
-	return agreeOnNewest(ctx, c, func(p *provider, head uint64) (uint64, error) {
-		g, err := c.guardState(ctx, p, ethwire.Quantity(head))
-		return g.Round(action), err
-	})
-}
-
-// Guard sends a signed call to pause, resume or stop. Repeat it as [Client.Relay], until the round has passed.
-func (c *Client) Guard(ctx context.Context, o *ledger.SignedEmergencyCall) (tx string, err error) {
-	return text(c.post(ctx, task{o.Action.String(), o.Round}, &c.config.Contract, nil, contract.Guard(o)))
 }
 
 // Call sends a call to the contract, and returns when the transaction is in a block.

@@ -58,9 +58,10 @@ func newWorld(t *testing.T) *world {
 	server := httptest.NewServer(c)
 	t.Cleanup(server.Close)
 	w := &world{T: t, chain: c, url: server.URL}
-	w.mining(func() {
-		w.contract, w.start, err = w.client(evm.Config{Key: devchain.Key(0)}).Deploy(t.Context(), sets())
-	})
+	var d evm.Deployment
+	w.mining(func() { d, err = w.client(evm.Config{Key: devchain.Key(0)}).Deploy(t.Context(), sets()) })
+	w.contract = d.Contract
+	w.start = d.Block
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,9 +91,7 @@ func (w *world) mining(f func()) {
 func (w *world) mine(blocks int) {
 	w.Helper()
 	for range blocks {
-		if err := w.chain.Mine(); err != nil {
-			w.Fatal(err)
-		}
+		w.chain.Mine()
 	}
 }
 

@@ -216,7 +216,7 @@ func (w *world) payWithin(limit time.Duration, c *evm.Client) {
 	for {
 		_, err := relay(ctx, c, w.order(1, receiver))
 		w.mine(1)
-		if paid, _ := c.Paid(ctx, 1); paid {
+		if paid, _ := c.PaidAll(ctx, []uint64{1}); paid[1] {
 			return
 		}
 		select {
@@ -329,7 +329,7 @@ func TestRefusedPayment(t *testing.T) {
 func TestCheck(t *testing.T) {
 	w := newWorld(t)
 	c := w.client(evm.Config{})
-	b := &ledger.Bridge{Version: 1}
+	b := &ledger.Bridge{Progress: ledger.Progress{KeysVersion: 1}}
 	if err := c.Check(t.Context(), b, sets()); err != nil {
 		t.Error(err)
 	}
@@ -338,7 +338,7 @@ func TestCheck(t *testing.T) {
 	if c.Check(t.Context(), b, other) == nil {
 		t.Error("other tokens were accepted")
 	}
-	if c.Check(t.Context(), &ledger.Bridge{Version: 2}, sets()) == nil {
+	if c.Check(t.Context(), &ledger.Bridge{Progress: ledger.Progress{KeysVersion: 2}}, sets()) == nil {
 		t.Error("a contract that is behind the chain was accepted")
 	}
 	if err := c.Check(t.Context(), &ledger.Bridge{}, other); err != nil {

@@ -54,14 +54,8 @@ func (p *provider) viewUint(ctx context.Context, to ethsig.Address, name string)
 	return v, checked(w, err)
 }
 
-// Paid reports whether the contract has ended the withdrawal, also if the receiver refused it. It reads the newest
-// block, final or not.
-func (c *Client) Paid(ctx context.Context, id uint64) (bool, error) {
-	paid, err := c.PaidAll(ctx, []uint64{id})
-	return paid[id], err
-}
-
-// PaidAll is [Client.Paid] for many withdrawals. It sends a request for each 256 successive ids.
+// PaidAll reports for each withdrawal whether the contract has ended it, also if the receiver refused it. It reads the
+// newest block, final or not, with a request for each 256 successive ids.
 func (c *Client) PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, error) {
 	paid := make(map[uint64]bool, len(ids))
 	err := c.try(ctx, func(p *provider) error {
@@ -108,24 +102,20 @@ func (c *Client) Check(ctx context.Context, b *ledger.Bridge, sets ledger.Sets) 
 		if owner != contract.ChainHash(c.config.Chain) {
 			return fmt.Errorf("the contract at %s is of another baton chain than %q", c.config.Contract, c.config.Chain)
 		}
-		if got < b.Version {
-			return fmt.Errorf("the contract has version %d of the keys, and the baton chain has executed version %d",
-				got, b.Version)
+		if got < b.KeysVersion {
+			return fmt.Errorf("the contract has version %d of the keys, and the baton chain has version %d",
+				got, b.KeysVersion)
 		}
-		if got == b.Version && hash != sets.Hash() {
-			return errors.New("the contract has other keys or tokens than the baton chain")
+		if got == b.KeysVersion && hash != sets.Hash() {
+			return errors.New("the contract has other keys or settings than the baton chain")
 		}
 		return nil
 	})
 }
 
 // Balance returns how much Ether (token zero) or how much of a token the address has.
-func (c *Client) Balance(ctx context.Context, token, owner ethsig.Address) (amount chain.Amount, err error) {
-	err = c.try(ctx, func(p *provider) error {
-		amount, err = p.balance(ctx, token, owner, latest)
-		return err
-	})
-	return amount, err
+func (c *Client) Balance(ctx context.Context, token, owner ethsig.Address) (chain.Amount, error) {
+	return ask(ctx, c, func(p *provider) (chain.Amount, error) { return p.balance(ctx, token, owner, latest) })
 }
 
 func (p *provider) balance(ctx context.Context, token, owner ethsig.Address, block any) (chain.Amount, error) {
@@ -159,7 +149,11 @@ type Holdings struct {
 // Holdings reads all values after the same block. With the final events up to [Holdings.Events], they show whether the
 // baton chain's assets are backed.
 func (c *Client) Holdings(ctx context.Context, tokens []ethsig.Address) (*Holdings, error) {
-	return agreeOnNewest(ctx, c, func(p *provider, head uint64) (*Holdings, error) {
+	return ask(ctx, c, func(p *provider) (*Holdings, error) {
+		head, err := p.final(ctx, finality{tag: latest})
+		if err != nil {
+			return nil, err
+		}
 		all, err := c.history(ctx, p, math.MaxUint64, head)
 		h := &Holdings{Block: head, Events: all.Events, History: all.Hash, Amounts: map[ethsig.Address]chain.Amount{}}
 		for i := 0; i < len(tokens) && err == nil; i++ {

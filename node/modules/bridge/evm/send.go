@@ -12,7 +12,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
-	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -26,26 +25,11 @@ func (c *Client) Relay(ctx context.Context, id uint64, call []byte) (tx string, 
 	if !contract.IsWithdraw(call, id) {
 		return "", fmt.Errorf("the call is not the payment of withdrawal %d", id)
 	}
-	return text(c.post(ctx, task{"pay", id}, &c.config.Contract, nil, call))
-}
-
-// Configure sends new sets to the contract. Repeat it as [Client.Relay].
-func (c *Client) Configure(ctx context.Context, o *ledger.SignedConfigureCall) (tx string, err error) {
-	return text(c.post(ctx, task{"configure", o.Version}, &c.config.Contract, nil, contract.Configure(o)))
-}
-
-func text(hash ethwire.Hash, err error) (string, error) {
+	hash, err := c.post(ctx, task{"pay", id}, &c.config.Contract, nil, call)
 	if err != nil {
 		return "", err
 	}
 	return hash.String(), nil
-}
-
-// Deploy creates a contract with these sets for the baton chain [Config.Chain]. It returns the address and the block,
-// which is the start of the bridge.
-func (c *Client) Deploy(ctx context.Context, sets ledger.Sets) (address ethsig.Address, block uint64, err error) {
-	d, err := c.DeployFrom(ctx, contract.Origin{}, sets)
-	return d.Contract, d.Block, err
 }
 
 // Deposit sends an amount of Ether (token zero) or of a token from the config's key to the account on the baton chain.

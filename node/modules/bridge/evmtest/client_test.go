@@ -75,11 +75,11 @@ func testClient(t *testing.T, rules Rules) {
 	c := l.client(gas)
 	s := l.sets()
 	l.mining(10*time.Millisecond, func() {
-		address, _, err := c.Deploy(t.Context(), s)
+		d, err := c.Deploy(t.Context(), s)
 		if err != nil {
 			t.Fatal(err)
 		}
-		l.domain.Contract = address
+		l.domain.Contract = d.Contract
 		c = l.client(gas)
 		for _, token := range []ethsig.Address{ether, devchain.Token} {
 			if _, err := l.client(user).Deposit(t.Context(), account, token, chain.NewAmount(1000)); err != nil {
@@ -87,7 +87,7 @@ func testClient(t *testing.T, rules Rules) {
 			}
 		}
 	})
-	if err := c.Check(t.Context(), &ledger.Bridge{Version: 1}, s); err != nil {
+	if err := c.Check(t.Context(), &ledger.Bridge{Progress: ledger.Progress{KeysVersion: 1}}, s); err != nil {
 		t.Error(err)
 	}
 

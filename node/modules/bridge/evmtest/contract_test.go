@@ -28,6 +28,8 @@ var attacks = []struct {
 	{"limits", limits},
 	{"pauses", pauses},
 	{"delayed keys", delayedKeys},
+	{"awake thief", awakeThief},
+	{"three groups", threeGroups},
 	{"closed", closedToDeposits},
 	{"waiting", waitingOrders},
 }
@@ -308,7 +310,7 @@ func tokens(l *lab) {
 
 func (l *lab) rotation(version uint64, next ledger.Sets, keys ...*ethsig.PrivateKey) *ledger.SignedConfigureCall {
 	return &ledger.SignedConfigureCall{
-		Version: version, Sets: next,
+		Sets:       next,
 		Signatures: sign(l.domain.Configure(version, next.Hash()), sorted(keys...)...),
 	}
 }

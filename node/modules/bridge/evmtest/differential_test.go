@@ -67,12 +67,10 @@ func TestDevchain(t *testing.T) {
 	// follow makes a block of the devchain, at the time of go-ethereum's newest one.
 	follow := func() {
 		head, err := n.backend.Client().HeaderByNumber(t.Context(), nil)
-		if err == nil {
-			err = dev.MineAt(head.Time)
-		}
 		if err != nil {
 			t.Fatal(err)
 		}
+		dev.MineAt(head.Time)
 	}
 	nonces := make(map[*ethsig.PrivateKey]uint64)
 	// both sends a transaction to both chains, and returns whether it succeeded.
@@ -119,7 +117,7 @@ func TestDevchain(t *testing.T) {
 		ChainID: devchain.ChainID, Contract: ethwire.ContractAddress(gas.Address(), 0),
 		ChainHash: contract.ChainHash(batonChain),
 	}
-	if !both("deploy", gas, nil, 0, contract.DeployFrom(batonChain, contract.Origin{}, &sets)) {
+	if !both("deploy", gas, nil, 0, contract.Deploy(batonChain, &sets)) {
 		t.Fatal("not deployed")
 	}
 	both("approve", user, &devchain.Token, 0, contract.Approve(d.Contract, chain.NewAmount(2000)))
@@ -128,6 +126,9 @@ func TestDevchain(t *testing.T) {
 	receivers := []ethsig.Address{fresh, {0xab}, devchain.Refuser, devchain.Token, d.Contract}
 	pick := func(n int) bool { return r.IntN(n) == 0 }
 	signers := func() []*ethsig.PrivateKey {
+		if pick(8) {
+			return everybody[:len(everybody)-1]
+		}
 		if !pick(4) {
 			return slices.Concat([]*ethsig.PrivateKey{processor}, approvers[:sets.ApproverQuorum])
 		}
@@ -151,10 +152,10 @@ func TestDevchain(t *testing.T) {
 		amount := uint64(r.IntN(100))
 		switch r.IntN(10) {
 		case 8:
-			l.skip(time.Duration(r.IntN(30_000)) * time.Second)
+			l.skip(time.Duration(r.IntN(90_000)) * time.Second)
 			follow()
 		case 9:
-			action := []ledger.EmergencyAction{1, 2, 2, 2, 3, 4}[r.IntN(6)]
+			action := []ledger.EmergencyAction{1, 2, 2, 2, 2, 3}[r.IntN(6)]
 			count("guard", both("guard", gas, &d.Contract, 0, l.guard(action, signers()...)))
 		case 0, 1, 2:
 			wei := uint64(0)
@@ -184,7 +185,7 @@ func TestDevchain(t *testing.T) {
 			}
 			ok := both("withdraw", gas, &d.Contract, 0, contract.Withdraw(signOrder(&d, w, signers()...)))
 			count("withdraw", ok)
-			if paid, err := client.Paid(t.Context(), w.ID); err == nil && !paid && (ok || again) {
+			if paid, err := client.PaidAll(t.Context(), []uint64{w.ID}); err == nil && !paid[w.ID] && (ok || again) {
 				held = append(held, w)
 			}
 			if again {

@@ -2,7 +2,6 @@ package evmtest
 
 import (
 	"slices"
-	"testing"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -30,6 +29,8 @@ func (l *lab) limited() ledger.Sets {
 // skip makes a block that is so much later.
 func (l *lab) skip(d time.Duration) {
 	l.Helper()
+	l.node.mu.Lock()
+	defer l.node.mu.Unlock()
 	l.node.backend.Rollback() // waits until the pool has dropped the transactions of the last block
 	if err := l.node.backend.AdjustTime(d); err != nil {
 		l.Fatal(err)
@@ -49,7 +50,7 @@ func (l *lab) guardState() evm.GuardState {
 func (l *lab) guard(action ledger.EmergencyAction, keys ...*ethsig.PrivateKey) []byte {
 	g := l.guardState()
 	digest := l.domain.Guard(action, g.Round(action))
-	return contract.Guard(&ledger.SignedEmergencyCall{Action: action, Signatures: sign(digest, sorted(keys...)...)})
+	return contract.Guard(action, sign(digest, sorted(keys...)...))
 }
 
 // accepts sends a call that must succeed, and returns its event or nil.
@@ -118,17 +119,14 @@ func pauses(l *lab) {
 		l.refuses("a payment "+name, reason, 0, l.good(1, ether, fresh, 5))
 	}
 	l.refuses("less than a group", "BadSignatures", 0, l.guard(ledger.EmergencyPause, listeners[0], approvers[0]))
-	l.refuses("an unknown action", "BadSignatures", 0, l.guard(4, processor, approvers[0], approvers[1]))
-	l.accepts("pause", l.guard(ledger.EmergencyPause, processor))
+	l.refuses("an unknown action", "BadSignatures", 0, l.guard(3, processor, approvers[0], approvers[1]))
+	pause := l.guard(ledger.EmergencyPause, processor)
+	l.accepts("pause", pause)
 	check("in a pause", "Paused")
-	l.refuses("one group resumes", "BadSignatures", 0, l.guard(ledger.EmergencyResume, approvers...))
-	resume := l.guard(ledger.EmergencyResume, append(listeners[:2:2], approvers[:2]...)...)
-	l.accepts("resume", resume)
-	check("after the pause", "")
 	l.refuses("the same group again", "TooEarly", 0, l.guard(ledger.EmergencyPause, processor))
 
 	l.accepts("two groups pause", l.guard(ledger.EmergencyPause, append(listeners[:2:2], approvers[:2]...)...))
-	l.refuses("the old end of a pause", "BadSignatures", 0, resume)
+	l.refuses("the first signed call again", "BadSignatures", 0, pause)
 	l.refuses("the second of these groups", "", 0, l.guard(ledger.EmergencyPause, approvers...))
 	l.skip(pauseLength - time.Hour)
 	check("shortly before the end", "Paused")
@@ -160,15 +158,91 @@ func delayedKeys(l *lab) {
 	l.skip(delay)
 	l.refuses("keys that were taken back", "BadSignatures", 0, theft)
 
-	// A pause does not keep a hacked group in office.
-	l.accepts("pause", l.guard(ledger.EmergencyPause, approvers...))
+	// One hacked group takes keys back by a pause only once: they are due before its next turn.
 	wanted := contract.Configure(l.rotation(3, next, processor, listeners[0], listeners[1]))
 	l.holds("wanted keys", wanted)
+	l.accepts("pause", l.guard(ledger.EmergencyPause, approvers...))
+	l.skip(pauseLength)
+	l.holds("wanted keys after the pause", wanted)
 	l.skip(delay)
+	l.refuses("the next pause", "TooEarly", 0, l.guard(ledger.EmergencyPause, approvers...))
 	if e := l.accepts("keys after the delay", wanted); e == nil || e.Sets != next.Hash() {
 		l.Errorf("the keys made %+v", e)
 	}
-	l.refuses("new keys in the pause", "Paused", 0, pay)
+}
+
+// allGroups has a quorum of each group.
+var allGroups = []*ethsig.PrivateKey{processor, listeners[0], listeners[1], approvers[0], approvers[1]}
+
+// B15: a thief has copies of the keys of two groups, and reacts to each step of the owners, who are slow.
+func awakeThief(l *lab) {
+	groups := [][]*ethsig.PrivateKey{{processor}, listeners[:2], approvers[:2]}
+	for spared := range groups {
+		stolen := slices.Delete(slices.Clone(groups), spared, spared+1)
+		l.outlast(groups[spared], stolen[0], stolen[1])
+	}
+}
+
+// outlast lets the owners pause with their own group, and replace the keys of the two stolen ones.
+func (l *lab) outlast(own, first, second []*ethsig.PrivateKey) {
+	present := l.limited()
+	loot := present
+	loot.Delay = 0
+	rescue := present
+	rescue.Processor = user.Address()
+	rescue.Approvers = addresses([]*ethsig.PrivateKey{gas, stranger})
+	stolen := slices.Concat(first, second)
+	payment := l.good(1, ether, fresh, 900)
+	keys := contract.Configure(l.rotation(2, loot, stolen...))
+	l.holds("the thief's payment", payment)
+	l.holds("the thief's keys", keys)
+	l.skip(delay) // both are due
+	react := func() {
+		for _, call := range [][]byte{
+			keys, contract.Configure(l.rotation(2, present, stolen...)), payment, l.good(2, ether, fresh, 100),
+		} {
+			l.send(stranger, &l.domain.Contract, 0, 5_000_000, call)
+		}
+	}
+	l.accepts("the owners pause", l.guard(ledger.EmergencyPause, own...))
+	react()
+	l.accepts("the thief uses up a turn", l.guard(ledger.EmergencyPause, first...))
+	l.accepts("and the other one", l.guard(ledger.EmergencyPause, second...))
+	l.skip(pauseLength - delay/2) // the new keys would be due after the pause
+	react()
+	l.accepts("all groups renew the pause", l.guard(ledger.EmergencyPause, allGroups...))
+	wanted := contract.Configure(l.rotation(2, rescue, allGroups...))
+	l.holds("the owners' keys", wanted)
+	react()
+	l.skip(delay)
+	react()
+	l.accepts("the owners' keys after the delay", wanted)
+	l.skip(pauseLength)
+	react()
+	if held := l.balance(ether, l.domain.Contract); held != "1000" {
+		l.Errorf("the contract holds %s", held)
+	}
+}
+
+// B17: two groups do not take back the keys of all three, neither directly nor by a pause.
+func threeGroups(l *lab) {
+	present := l.limited()
+	next := present
+	next.PayGas++
+	two := []*ethsig.PrivateKey{processor, approvers[0], approvers[1]}
+	wanted := contract.Configure(l.rotation(2, next, allGroups...))
+	l.holds("keys of three groups", wanted)
+	l.refuses("two take them back", "NeedsAllGroups", 0, contract.Configure(l.rotation(2, present, two...)))
+	l.refuses("three take them back", "", 0, contract.Configure(l.rotation(2, present, allGroups...)))
+	l.accepts("pause", l.guard(ledger.EmergencyPause, two...))
+	if w, err := l.client(nil).Waiting(l.Context()); err != nil || len(w.Sets) != 1 || !w.Sets[0].Unanimous {
+		l.Errorf("after a pause: %+v, %v", w, err)
+	}
+	l.skip(pauseLength)
+	if e := l.accepts("after the delay", wanted); e == nil {
+		l.Fatal("the keys wait again")
+	}
+	l.refuses("two groups afterwards", "", 0, contract.Configure(l.rotation(3, present, two...)))
 }
 
 // Every signed call that waits can be listed, until it has ended.
@@ -194,8 +268,7 @@ func waitingOrders(l *lab) {
 	order := l.rotation(2, next, processor, listeners[0], listeners[1])
 	l.holds("keys", contract.Configure(order))
 	w := expect("three signed calls", []uint64{1, 2}, 1)
-	order.Version = 2
-	if h := w.Payments[1]; h.To != fresh || h.Amount != chain.NewAmount(300) || !w.Sets[0].Is(order) {
+	if h := w.Payments[1]; h.To != fresh || h.Amount != chain.NewAmount(300) || w.Sets[0].Sets != next.Hash() {
 		l.Errorf("%+v", w)
 	}
 	l.skip(delay)
@@ -208,10 +281,14 @@ func waitingOrders(l *lab) {
 	expect("taken back", []uint64{3}, 0)
 	l.holds("another amount for its number", l.good(3, ether, fresh, 500))
 	l.pay(3, ether, l.domain.Contract, 0)
-	expect("void", nil, 0)
+	expect("ended by another call", nil, 0)
+	l.holds("keys again", contract.Configure(l.rotation(3, next, processor, listeners[0], listeners[1])))
+	l.holds("a fourth payment", l.good(4, ether, fresh, 400))
+	l.accepts("pause", l.guard(ledger.EmergencyPause, processor))
+	expect("paused", []uint64{4}, 0)
 }
 
-// B23
+// B21
 func closedToDeposits(l *lab) {
 	next := l.limited()
 	next.Closed = true
@@ -222,20 +299,5 @@ func closedToDeposits(l *lab) {
 	l.refuses("a deposit", "Closed", 5, contract.Deposit(account, ether, chain.NewAmount(5)))
 	if !l.pay(1, ether, fresh, 5) {
 		l.Error("a closed contract does not pay")
-	}
-}
-
-// A further bridge may have corrected code. Only a voter that has this code accepts its contract.
-func TestBridgeWithOtherCode(t *testing.T) {
-	needNPM(t)
-	l := newLab(t, Current, nil)
-	code, err := contract.ParseArtifact(compileVariants(t, [2]string{"+ 1 days", "+ 2 days"})[0])
-	l.check(err)
-	c := l.client(gas)
-	var d evm.Deployment
-	l.mining(50*time.Millisecond, func() { d, err = c.DeployFrom(t.Context(), contract.Origin{Code: code}, l.sets()) })
-	l.check(err)
-	if _, err := c.CheckDeployment(t.Context(), d.Contract, d.Tx, contract.Origin{}, l.sets()); err == nil {
-		t.Error("a voter without the code accepts it")
 	}
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/catchup"
-	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
@@ -38,14 +37,22 @@ type raid struct {
 	listener, submitter *launch.Node
 	api                 *client.Client // of the processors
 	all                 []*launch.Node
+	cluster             *launch.Cluster
+	changed             []string // the flag for the newest change that has taken effect
 }
 
 // thefts are the amounts of the thief's withdrawals, which follow one of the user. The first reaches the limit, and the
-// second is the rest of the contract.
+// second is above it.
 var thefts = []uint64{90, 900}
 
 // newRaid deploys the bridge, with flags that replace the usual ones. No node runs yet.
 func newRaid(t *testing.T, external *Node, processors int, flags ...string) *raid {
+	t.Helper()
+	return newRaidOf(t, external, processors, config.KofN{K: 1, N: 1}, flags...)
+}
+
+// newRaidOf is newRaid with several listeners.
+func newRaidOf(t *testing.T, external *Node, processors int, listeners config.KofN, flags ...string) *raid {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("too long for -short")
@@ -57,12 +64,13 @@ func newRaid(t *testing.T, external *Node, processors int, flags ...string) *rai
 	}
 	cluster := launch.NewCluster()
 	t.Cleanup(cluster.Close)
-	port, err := launch.FindPorts(t.Context(), 8)
+	port, err := launch.FindPorts(t.Context(), processors+listeners.N+4)
 	r.check(err)
 	r.check(cluster.Init(config.Program{Name: "baton"}, []string{r.honest}, config.InitOptions{
 		Out: dir, ChainID: batonChain, Nodes: processors, BasePort: port,
-		Listeners: config.KofN{K: 1, N: 1}, Approvers: config.KofN{K: 2, N: 3}, Submitters: 1,
+		Listeners: listeners, Approvers: config.KofN{K: 2, N: 3}, Submitters: 1,
 	}))
+	r.cluster = cluster
 	r.processors = slices.Clone(cluster.Nodes)
 	r.api, err = cluster.Client(0)
 	r.check(err)
@@ -79,20 +87,22 @@ func newRaid(t *testing.T, external *Node, processors int, flags ...string) *rai
 	r.domain = ledger.Domain{
 		ChainID: devchain.ChainID, Contract: ledger.Bridges(g)[0].Contract, ChainHash: contract.ChainHash(batonChain),
 	}
-	role := func(id string) *launch.Node {
-		file := filepath.Join(dir, id, "config.json")
-		cfg, err := config.Program{Name: "baton"}.Load(file)
-		r.check(err)
-		return cluster.Add(file, "http://"+cfg.API.Listen)
-	}
-	r.approvers = []*launch.Node{role("approver1"), role("approver2"), role("approver3")}
-	r.listener = role("listener1")
-	r.submitter = role("submitter1")
+	r.approvers = []*launch.Node{r.role("approver1"), r.role("approver2"), r.role("approver3")}
+	r.listener = r.role("listener1")
+	r.submitter = r.role("submitter1")
 	var key struct{ Address ethsig.Address }
 	r.check(json.Unmarshal(r.run("key", "show", "--json", "--key", r.submitter.Dir+"/keys/submitter.json"), &key))
 	r.send(gas, &key.Address, 1e18, 21_000, nil)
 	r.all = cluster.Nodes
 	return r
+}
+
+// role adds the node of a directory to the cluster.
+func (r *raid) role(id string) *launch.Node {
+	file := filepath.Join(filepath.Dir(r.genesis), id, "config.json")
+	cfg, err := config.Program{Name: "baton"}.Load(file)
+	r.check(err)
+	return r.cluster.Add(file, "http://"+cfg.API.Listen)
 }
 
 // run returns the output of a command of the honest program.
@@ -155,23 +165,17 @@ func (r *raid) withdraw(key *ethsig.PrivateKey, to ethsig.Address, amount uint64
 	r.check(err)
 }
 
-// useHonestly deposits 1000 wei and withdraws 10. It returns a pin of the approvers.
-func (r *raid) useHonestly() bridge.Pin {
-	r.credit(user, 1000)
+// useHonestly deposits 10,000 wei and withdraws 10. It returns the status of an approver.
+func (r *raid) useHonestly() api.Status {
+	r.credit(user, 10_000)
 	r.withdraw(user, user.Address(), 10)
 	r.await(1, api.WithdrawalPaid)
-	var urls []string
-	for _, n := range r.approvers {
-		r.until(n.ID+" has blocks", func() bool { return r.status(n).Height > 0 })
-		urls = append(urls, n.URL)
-	}
-	var pin bridge.Pin
-	out := r.run("bridge", "pin", "--genesis", r.genesis, "--first-keys", "--json", "--api", strings.Join(urls, ","))
-	r.check(json.Unmarshal(out, &pin))
-	return pin
+	n := r.approvers[0]
+	r.until(n.ID+" has blocks", func() bool { return r.status(n).Height > 0 })
+	return r.status(n)
 }
 
-// hack gives the processors and the submitter to the thief, who invents a balance and withdraws it.
+// hack gives the processors and the submitter to the thief, who takes the user's balance and withdraws it.
 func (r *raid) hack() {
 	for _, n := range r.processors {
 		r.check(errors.Join(n.Configure("retention", "blocks", 1000), n.Configure("state", "checkpoint_blocks", 50)))
@@ -179,7 +183,7 @@ func (r *raid) hack() {
 	r.listener.Kill()
 	r.start(r.hacked, append(slices.Clone(r.processors), r.submitter)...)
 	own := chain.EVMAccount(stranger.Address())
-	_, err := r.api.NewSender(stranger).Transfer(r.Context(), client.Transfer{To: own[:], Asset: "ETH", Amount: "9999"})
+	_, err := r.api.NewSender(stranger).Transfer(r.Context(), client.Transfer{To: own[:], Asset: "ETH", Amount: "9000"})
 	r.check(err)
 	for _, amount := range thefts {
 		r.withdraw(stranger, fresh, amount)
@@ -228,14 +232,14 @@ func (r *raid) wantNoTheft() {
 			r.Fatalf("the thief's withdrawal: %+v, %v", w, err)
 		}
 	}
-	if left := r.balance(ether, r.domain.Contract); left != "990" {
+	if left := r.balance(ether, r.domain.Contract); left != "9990" {
 		r.Fatalf("the contract has %s wei left", left)
 	}
 }
 
-// TestHackedProcessors replaces the program of the processors by one that invents money. The approvers run the honest
+// TestHackedProcessors replaces the program of the processors by one that moves the user's money. The approvers run the honest
 // program, and refuse in whatever way they are restored (B6, B13). The mutation test is the last step, on the same
-// chain: with a pin from the processors (against B26) the thief gets as much as the limit allows (B14).
+// chain: with a pin from the processors the thief gets as much as the limit allows (B14).
 func TestHackedProcessors(t *testing.T) {
 	r := newRaid(t, startNode(t, Current), 3)
 	r.start(r.honest, r.all...)
@@ -254,7 +258,8 @@ func TestHackedProcessors(t *testing.T) {
 		r.deleteBlocks()
 		r.start(r.honest, running)
 		r.restore(second, settings.ModeBlock, settings.Pin{})
-		r.restore(third, settings.ModeFrom(old.Height), settings.Pin{Height: int(old.Height), Hash: old.Hash.String()})
+		r.restore(third, settings.ModeFrom(old.Height),
+			settings.Pin{Height: int(old.Height), Hash: old.TipHash.String()})
 		r.wantRefusal("blocks that this node needs are gone", running, second)
 		r.wantRefusal("above the trusted block", third)
 

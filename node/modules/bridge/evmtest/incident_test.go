@@ -1,12 +1,8 @@
 package evmtest
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"math/big"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -21,12 +17,11 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
-	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
 )
 
-// A provider confirms an invented deposit. It can be nobody's backup, and it deceives only its own approver (B6, B25).
+// A provider confirms an invented deposit. It can be nobody's backup, and it deceives only its own approver (B6).
 func TestLyingProvider(t *testing.T) {
 	r := newRaid(t, startNode(t, Current), 1)
 	r.play(func() {
@@ -46,24 +41,22 @@ func TestLyingProvider(t *testing.T) {
 		r.start(r.honest, r.approvers[0])
 		r.awaitText(r.processors[0], "/v1/bridges/eth/withdrawals/1", `"approvals":1`)
 		r.start(r.honest, r.approvers[1:]...)
-		r.until("the bridge stops", func() bool { return r.bridge().Stopped })
+		r.awaitMetric(r.approvers[1], "diverged", "1")
 
-		plan := r.plan(gas)
-		differ := evm.ErrProvidersDiffer.Error()
-		r.fails(differ, r.command("audit", "--rpc", liar)...)
-		r.fails(differ, r.command("resolve", "--rpc", liar, "--plan", plan, "--key", keyFile(r.listener))...)
-		r.decide(plan, 0)
+		r.fails("disagree about the events", r.command("audit")...)
+		r.fails("--earlier is 1", r.command("resolve", "--key", keyFile(r.listener), "--earlier", "1")...)
+		r.resolve(0, `{"withdrawal":1,"asset":"ETH","amount":"100"}`)
 		r.start(r.honest, r.listener)
-		r.await(1, api.WithdrawalReturned)
-		r.decide(plan, 1)
-		r.run(r.command("audit", "--rpc", r.node.URL)...)
+		r.await(1, api.WithdrawalPaid)
+		r.run(r.command("audit")...)
+		r.fails("nothing to resolve", r.command("resolve", "--key", keyFile(r.listener), "--earlier", "1")...)
 		if stolen := r.balance(ether, fresh); stolen != "0" || r.bridge().Stopped {
 			t.Errorf("the thief has %s: %+v", stolen, r.bridge())
 		}
 	})
 }
 
-// Providers without logs delay a deposit, and cause neither a dispute nor a pause (B20).
+// Providers without logs delay a deposit, and are no divergence (B10).
 func TestEmptyLogs(t *testing.T) {
 	r := newRaid(t, startNode(t, Current), 1)
 	var empty atomic.Bool
@@ -91,70 +84,7 @@ func TestEmptyLogs(t *testing.T) {
 	})
 }
 
-// Stolen keys pay below the limit, under the number of an open withdrawal and under a future one (B24).
-func TestTheftBelowTheLimit(t *testing.T) {
-	r := newRaid(t, startNode(t, Current), 1, "--delay", "2s")
-	r.play(func() {
-		r.submitter.Kill()
-		r.withdraw(user, user.Address(), 50)
-		r.steal(1, 50)
-		r.steal(3, 20)
-		r.await(1, api.WithdrawalReturned)
-		r.awaitMetric(r.listener, "unordered_payments", "2")
-		r.awaitMetric(r.listener, "surplus", "-70")
-		r.fails("70 are missing", r.command("audit")...)
-		out := r.run("bridge", "status", "--api", r.processors[0].URL)
-		if !bytes.Contains(out, []byte("bridge direct")) {
-			t.Errorf("the status is %s", out)
-		}
-
-		r.start(r.honest, r.submitter)
-		r.replacePayers()
-		r.decide(r.plan(gas), 0)
-		r.payIn(gas, 70)
-		r.until("the bridge continues", func() bool { return !r.bridge().Stopped })
-		for _, id := range []int{2, 4} {
-			r.withdraw(user, user.Address(), 10)
-			r.await(id, api.WithdrawalPaid)
-		}
-		r.awaitBalance(user, 980)
-		r.awaitMetric(r.listener, "surplus", "0")
-		r.run(r.command("audit")...)
-	})
-}
-
-// The chain is restored without a paid withdrawal, and gives its number to the next one (B24).
-func TestRestoreWithoutAPayment(t *testing.T) {
-	r := newRaid(t, startNode(t, Current), 1)
-	r.play(func() {
-		node, backup := r.processors[0], filepath.Join(t.TempDir(), "backup")
-		node.Kill()
-		r.check(exec.CommandContext(t.Context(), "cp", "-a", node.Dir, backup).Run())
-		r.start(r.honest, node)
-		r.awaitBalance(user, 1000)
-		r.withdraw(user, fresh, 5)
-		r.await(1, api.WithdrawalPaid)
-
-		launch.Kill(r.all...)
-		for _, n := range r.all {
-			r.check(os.RemoveAll(n.Data))
-		}
-		r.check(errors.Join(os.RemoveAll(node.Dir), os.Rename(backup, node.Dir)))
-		r.start(r.honest, node)
-		r.awaitBalance(user, 1000)
-		r.withdraw(user, fresh, 10)
-		r.withdraw(user, fresh, 20)
-		r.fails("withdrawal 1 has paid 5 wei", r.command("audit")...)
-		r.start(r.honest, r.all[1:]...)
-		r.await(1, api.WithdrawalReturned)
-		r.decide(r.plan(user), 0)
-		r.await(2, api.WithdrawalPaid)
-		r.awaitBalance(user, 975)
-		r.run(r.command("audit")...)
-	})
-}
-
-// Two users have received invented Ether. Each keeps what it has deposited (B22).
+// Two users have received invented Ether. Each keeps what it has deposited (B20).
 func TestInnocentHolders(t *testing.T) {
 	r := newRaid(t, startNode(t, Current), 1)
 	other := devchain.Key(2)
@@ -167,10 +97,10 @@ func TestInnocentHolders(t *testing.T) {
 			_, err := r.api.NewSender(stranger).Transfer(t.Context(), gift)
 			r.check(err)
 		}
-		r.decide(r.plan(gas), 0)
+		r.resolve(0, inAccount(user, 2000), inAccount(other, 2100))
 		r.awaitBalance(user, 1000)
 		r.awaitBalance(other, 100)
-		r.run(r.command("audit", "--blocks")...)
+		r.run(r.command("audit")...)
 	})
 }
 
@@ -181,8 +111,8 @@ func TestRolesOutlastAnInvalidBlock(t *testing.T) {
 		r.start(r.hacked, r.processors...)
 		r.awaitBalance(user, 1000)
 		own := accountOf(stranger)
-		mint := client.Transfer{To: own[:], Asset: "ETH", Amount: "5"}
-		_, err := r.api.NewSender(stranger).Transfer(t.Context(), mint)
+		theft := client.Transfer{To: own[:], Asset: "ETH", Amount: "5"}
+		_, err := r.api.NewSender(stranger).Transfer(t.Context(), theft)
 		r.check(err)
 		roles := []*launch.Node{r.listener, r.approvers[0], r.submitter}
 		for _, n := range roles {
@@ -196,7 +126,6 @@ func TestRolesOutlastAnInvalidBlock(t *testing.T) {
 		for _, n := range roles {
 			r.awaitMetric(n, "held_seconds", `[1-9]\d*`)
 			r.awaitMetric(n, "surplus", "-60")
-			r.awaitMetric(n, "unordered_payments", "1")
 		}
 	})
 }
@@ -249,7 +178,7 @@ func TestTrickleOfDeposits(t *testing.T) {
 	})
 }
 
-// A withdrawal to a receiver that burns its gas costs the fee, and no bridge lacks a fee by default (B19).
+// A withdrawal to a receiver that burns its gas costs the fee, and no bridge lacks a fee by default (B18).
 func TestBurntGasCostsTheFee(t *testing.T) {
 	r := newRaid(t, startNode(t, Current), 1, "--min-withdraw", "ETH=10", "--fee", "ETH=7")
 	deploy := []string{

@@ -187,11 +187,11 @@ func (c *bridgedCluster) awaitAudit(
 func (c *bridgedCluster) checkFunds(users []*funds.User) {
 	l := c.lab
 	audit, err := c.awaitAudit(l.Context(), "the execution of all events", func(a *bridge.Audit) bool {
-		return a.Executed == a.Events && a.Assets[0].Open == "0"
+		return a.Executed == a.Events
 	})
 	l.check(err)
-	if a := audit.Assets[0]; !audit.Backed || a.Held != a.Supply || a.Held == "0" {
-		l.Errorf("the contract holds %s for %s on the chain: %+v", a.Held, a.Supply, audit)
+	if a := audit.Assets[0]; a.Held != a.Owed || a.Held == "0" {
+		l.Errorf("the contract holds %s for %s on the chain: %+v", a.Held, a.Owed, audit)
 	}
 	for i, u := range users {
 		problems, err := u.Check(l.Context())

@@ -93,9 +93,9 @@ func (l *lab) check(err error) {
 
 func (l *lab) deploy(chainID string, s *ledger.Sets) ethsig.Address {
 	l.Helper()
-	data := contract.DeployFrom(chainID, contract.Origin{}, s)
+	data := contract.Deploy(chainID, s)
 	if l.code != nil {
-		data = append(slices.Clone(l.code), data[len(data)-3*32-len(s.ABI()):]...)
+		data = append(slices.Clone(l.code), data[len(data)-2*32-len(s.ABI()):]...)
 	}
 	r := l.send(gas, nil, 0, 10_000_000, data)
 	if r.Status != 1 {
@@ -142,28 +142,26 @@ func (l *lab) clientWith(key *ethsig.PrivateKey, patience time.Duration) *evm.Cl
 	return c
 }
 
+// post puts a transaction with the key's next nonce into the pool.
+func (l *lab) post(key *ethsig.PrivateKey, tx ethwire.Tx) common.Hash {
+	l.Helper()
+	var err error
+	tx.ChainID = devchain.ChainID
+	tx.Nonce, err = l.node.backend.Client().PendingNonceAt(l.Context(), common.Address(key.Address()))
+	l.check(err)
+	raw, _ := tx.Sign(key)
+	var decoded types.Transaction
+	l.check(decoded.UnmarshalBinary(raw))
+	l.check(l.node.backend.Client().SendTransaction(l.Context(), &decoded))
+	return decoded.Hash()
+}
+
 // send puts a transaction into a block, also one that fails.
 func (l *lab) send(key *ethsig.PrivateKey, to *ethsig.Address, wei int64, gas uint64, data []byte) *types.Receipt {
 	l.Helper()
-	ctx, client := l.Context(), l.node.backend.Client()
-	nonce, err := client.PendingNonceAt(ctx, common.Address(key.Address()))
-	if err != nil {
-		l.Fatal(err)
-	}
-	tx := ethwire.Tx{
-		ChainID: devchain.ChainID, Nonce: nonce, Tip: 1e9, MaxFee: 100e9, Gas: gas, To: to,
-		Value: big.NewInt(wei), Data: data,
-	}
-	raw, hash := tx.Sign(key)
-	var decoded types.Transaction
-	if err := decoded.UnmarshalBinary(raw); err != nil {
-		l.Fatal(err)
-	}
-	if err := client.SendTransaction(ctx, &decoded); err != nil {
-		l.Fatal(err)
-	}
+	hash := l.post(key, ethwire.Tx{Tip: 1e9, MaxFee: 100e9, Gas: gas, To: to, Value: big.NewInt(wei), Data: data})
 	l.node.Mine()
-	r, err := client.TransactionReceipt(ctx, common.Hash(hash))
+	r, err := l.node.backend.Client().TransactionReceipt(l.Context(), hash)
 	if err != nil {
 		l.Fatal(err)
 	}

@@ -116,6 +116,7 @@ func start(rules Rules, blockGas uint64, tokens []ethsig.Address) (n *Node, err 
 		}
 		config.Genesis.GasLimit = blockGas
 		config.Miner.GasCeil = blockGas
+		config.RPCTxFeeCap = 0              // tests fill blocks at a high base fee
 		config.Miner.Recommit = time.Minute // the time to fill a block
 		nodeConfig.HTTPHost, nodeConfig.HTTPPort, nodeConfig.HTTPModules = "127.0.0.1", port, []string{"eth"}
 	})

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -138,47 +139,102 @@ func (r *raid) invent(amount uint64) {
 	r.check(err)
 }
 
-// plan writes the plan of `bridge resolve`, and returns the file.
-func (r *raid) plan(loss *ethsig.PrivateKey) string {
+// file writes a file.
+func (r *raid) file(text []byte) string {
 	r.Helper()
-	file := filepath.Join(r.TempDir(), "plan.json")
-	r.run(r.command("resolve", "--plan", file, "--loss-account", loss.Address().String())...)
+	file := filepath.Join(r.TempDir(), "file.json")
+	r.check(os.WriteFile(file, text, 0o600))
 	return file
 }
 
-func (r *raid) decide(plan string, earlier int) {
+// inAccount returns an entry of a list to burn, as people write it.
+func inAccount(key *ethsig.PrivateKey, amount int) string {
+	return fmt.Sprintf(`{"account":"%s","asset":"ETH","amount":"%d"}`, accountOf(key), amount)
+}
+
+// members returns a quorum of each group.
+func (r *raid) members() []*launch.Node { return append(r.payers(), r.listener) }
+
+// resolve has all groups vote with a list.
+func (r *raid) resolve(earlier int, burn ...string) {
 	r.Helper()
-	for _, n := range append(r.payers(), r.listener) {
-		r.run(r.command("resolve", "--plan", plan, "--key", keyFile(n), "--earlier", strconv.Itoa(earlier))...)
+	list := r.file([]byte(`{"burn":[` + strings.Join(burn, ",") + `]}`))
+	for _, n := range r.members() {
+		r.run(r.command("resolve", "--burn", list, "--key", keyFile(n), "--earlier", strconv.Itoa(earlier))...)
 	}
 }
 
-// replacePayers gives the processor and two approvers new keys.
-func (r *raid) replacePayers() {
+// offline returns a command of bridge that needs no node.
+func (r *raid) offline(args ...string) []string {
+	return slices.Concat([]string{"bridge"}, args, []string{"--genesis", r.genesis, "--rpc", r.node.URL})
+}
+
+// gasKey returns the file of a key with Ether.
+func (r *raid) gasKey() string { return r.file(config.EncodeWalletKey(gas)) }
+
+// direct pauses or stops the contract with the keys of nodes.
+func (r *raid) direct(action string, by ...*launch.Node) {
+	r.Helper()
+	send := r.offline("direct", action, "--key", keyFile(by[0]), "--payer", r.gasKey())
+	for _, n := range by[1:] {
+		signature := r.run(r.offline("direct", action, "--key", keyFile(n))...)
+		send = append(send, "--signature", strings.TrimSpace(string(signature)))
+	}
+	r.run(send...)
+}
+
+// announce writes a change, lets nodes sign it, and sends it to the contracts. It returns the file.
+func (r *raid) announce(by []*launch.Node, flags ...string) string {
+	r.Helper()
+	file := filepath.Join(r.TempDir(), "change.json")
+	r.run(slices.Concat(r.offline("change", "--out", file), r.changed, flags)...)
+	for _, n := range by {
+		r.run(r.offline("rotate", "--sets", file, "--key", keyFile(n))...)
+	}
+	r.run(r.offline("rotate", "--sets", file, "--payer", r.gasKey())...)
+	return file
+}
+
+// installCommand returns the command that sends a change to the contracts and to the chain.
+func (r *raid) installCommand(file string) []string {
+	r.Helper()
+	sender := filepath.Join(r.TempDir(), "processor.json")
+	r.run("key", "export-processor", "--config", r.processors[0].Config, "--out", sender)
+	return r.offline("rotate", "--sets", file, "--payer", r.gasKey(), "--api", r.processors[0].URL, "--sender", sender)
+}
+
+// install lets the delay pass, and installs an announced change.
+func (r *raid) install(file string) {
+	r.Helper()
+	r.skip(24 * time.Hour)
+	r.run(r.installCommand(file)...)
+	r.changed = []string{"--changed", file}
+}
+
+// change takes a change of two groups through all steps.
+func (r *raid) change(flags ...string) {
+	r.Helper()
+	r.install(r.announce([]*launch.Node{r.processors[0], r.listener}, flags...))
+}
+
+// newPayers returns a file for --keys in which the processor and two approvers have new keys. restart gives the nodes
+// their keys.
+func (r *raid) newPayers() (file string, restart func()) {
 	r.Helper()
 	all, err := r.api.Bridges(r.Context())
 	r.check(err)
-	sets, err := json.Marshal(all.Keys)
+	keys, err := json.Marshal(all.Keys)
 	r.check(err)
-	keys := map[*launch.Node]*ethsig.PrivateKey{}
 	for i, n := range r.payers() {
-		keys[n] = approvers[i]
-		sets = bytes.ReplaceAll(sets, []byte(accountOf(r.key(n)).String()), []byte(accountOf(keys[n]).String()))
+		keys = bytes.ReplaceAll(keys, []byte(accountOf(r.key(n)).String()), []byte(accountOf(approvers[i]).String()))
 	}
-	file := filepath.Join(r.TempDir(), "sets.json")
-	r.check(os.WriteFile(file, sets, 0o600))
-	for _, n := range []*launch.Node{r.processors[0], r.listener} {
-		r.run(r.command("rotate", "--genesis", r.genesis, "--sets", file, "--key", keyFile(n))...)
+	return r.file(keys), func() {
+		for i, n := range r.payers() {
+			r.check(os.WriteFile(keyFile(n), config.EncodeWalletKey(approvers[i]), 0o600))
+		}
+		r.start(r.honest, r.payers()...)
+		r.awaitText(r.processors[0], "/v1/bridges", `"eth"`)
 	}
-	r.until("both chains have the keys", func() bool {
-		now, err := r.api.Bridges(r.Context())
-		return err == nil && now.Version == 2 && now.Bridges[0].Version == 2
-	})
-	for n, key := range keys {
-		r.check(os.WriteFile(keyFile(n), config.EncodeWalletKey(key), 0o600))
-	}
-	r.start(r.honest, r.payers()...)
-	r.awaitText(r.processors[0], "/v1/bridges", `"eth"`)
 }
 
 // link changes the way of nodes to the external chain.

@@ -39,7 +39,7 @@ func TestLargestSets(t *testing.T) {
 		digest := l.domain.Configure(2, s.Hash())
 		signers := append([]*ethsig.PrivateKey{processor}, approvers...)
 		slices.SortFunc(signers, func(a, b *ethsig.PrivateKey) int { return compare(a.Address(), b.Address()) })
-		order := ledger.SignedConfigureCall{Version: 2, Sets: s}
+		order := ledger.SignedConfigureCall{Sets: s}
 		for _, k := range signers {
 			signed := k.Sign(digest)
 			order.Signatures = append(order.Signatures, signed[:]...)

@@ -72,7 +72,7 @@ func TestVectors(t *testing.T) {
 	deployer := vectorKey(t, 1)
 	to := deployer.Address()
 	l.send(gas, &to, 1e18, 21_000, nil)
-	r := l.send(deployer, nil, 0, 10_000_000, contract.DeployFrom(v.Chain, contract.Origin{}, &sets))
+	r := l.send(deployer, nil, 0, 10_000_000, contract.Deploy(v.Chain, &sets))
 	if got := ethsig.Address(r.ContractAddress); got != v.Contract {
 		t.Fatalf("the contract is at %s, want %s", got, v.Contract)
 	}
@@ -118,11 +118,11 @@ func TestVectors(t *testing.T) {
 		}
 	}
 	next := &ledger.SignedConfigureCall{
-		Version: v.Configure.Version, Sets: v.Configure.Sets,
+		Sets:       v.Configure.Sets,
 		Signatures: v.Configure.Signatures,
 	}
 	e := l.event(l.send(gas, &v.Contract, 0, 5_000_000, contract.Configure(next)))
-	if e == nil || e.Version != next.Version || e.Sets != v.Configure.Hash ||
+	if e == nil || e.Version != v.Configure.Version || e.Sets != v.Configure.Hash ||
 		l.domain.Configure(e.Version, e.Sets) != v.Configure.Digest {
 		t.Errorf("the rotation made the event %+v", e)
 	}

@@ -1,56 +1,168 @@
 package ledger
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// addGold has two groups vote for a further token of a bridge with a delay. It returns the first rejection.
-func addGold(b *bridgeTest) string {
+var gold = Asset{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)}
+
+// addGold returns a signed message that adds a token.
+func addGold(b *bridgeTest) *RotateMessage {
+	m := b.change(2)
+	m.Bridges[0].Assets = append(m.Bridges[0].Assets, gold)
+	return signed(m, twoGroups()...)
+}
+
+func mintGold(b *bridgeTest) *block.Tx {
+	return newEVMWallet(1).send(b, 0, map[string]any{"type": "mint", "asset": "GOLD", "n": 5})
+}
+
+// mintBehindGold returns why the chain rejects a mint in the block that adds the asset, nil if it does not.
+func mintBehindGold(b *bridgeTest) *chain.TxError {
 	b.Helper()
-	g := bridgeGenesis()
-	gold := Asset{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)}
-	for _, by := range append(newEVMWallets(20, 2), newEVMWallet(10)) {
-		m := RotateMessage{
-			Version: 2, Processor: g.Processor.Bridge, Listeners: g.Listeners, Approvers: g.Approvers,
-			Change: &Change{Bridge: "eth", Assets: []Asset{gold}},
-		}
-		m.Signatures = []RotateSignature{{"eth", by.key.Sign(m.Digest("test", &b.bridge().Config))}}
-		if refused := b.try(by, m); refused != "" {
-			return refused
-		}
+	first, err := b.e.Parse(b.byProcessor(addGold(b)))
+	second, failed := b.e.Parse(mintGold(b))
+	if err := errors.Join(err, failed); err != nil {
+		b.Fatal(err)
 	}
-	return ""
+	_, _, results := mustBuild(b, b.e, b.s, first, second)
+	if results[0].Err != nil {
+		b.Fatal(results[0].Err)
+	}
+	return results[1].Err
 }
 
-func newChangeTest(t *testing.T) *bridgeTest {
-	t.Helper()
-	g := bridgeGenesis()
-	Bridges(g)[0].Delay = maxDelay
-	return newBridgeTest(t, g, newMinter())
-}
-
-func mintGold(b *bridgeTest) string {
-	b.Helper()
-	return b.try(newEVMWallet(1), map[string]any{"type": "mint", "asset": "GOLD", "n": 5})
-}
-
-// The App cannot have created an added asset, neither before the vote nor during the delay. The events of the contract
-// wait until the chain has the asset.
+// The App cannot have created an added asset, neither before the change nor in its block.
 func TestAddedAssetIsBacked(t *testing.T) {
-	b := newChangeTest(t)
-	if refused := mintGold(b) + addGold(b); !strings.Contains(refused, "asset GOLD exists") {
-		t.Errorf("an asset of the App: %q", refused)
+	b := newBridgeTest(t, bridgeGenesis(), newMinter())
+	if err := mintBehindGold(b); err == nil || err.Message != ErrBridgedAsset.Error() {
+		t.Errorf("in the same block: %v", err)
 	}
-	b = newChangeTest(t)
-	if refused := addGold(b) + mintGold(b); refused != ErrBridgedAsset.Error() {
-		t.Errorf("during the delay: %q", refused)
-	}
-	b.attest(Event{ID: 1, Kind: KindConfigured, Version: 2}, deposit(2, feeAccount, ethsig.Address{0x60}, 5))
-	if n := b.bridge().Events; n != 0 {
+	b.wantRefusal("an asset of the App", b.execute(mintGold(b))+b.rotate(addGold(b), twoGroups()...),
+		"asset GOLD exists")
+}
+
+// The contract's events wait until the chain has its token. They do not wait behind keys that were taken back.
+func TestEventsWaitForTheChange(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	present := b.s.Sets(b.bridge())
+	m := addGold(b)
+	m.Calls[0].Version = 3
+	next := m.Sets(0)
+	b.attest(Event{ID: 1, Kind: KindConfigured, Version: 2, Sets: present.Hash()},
+		Event{ID: 2, Kind: KindConfigured, Version: 3, Sets: next.Hash()}, deposit(3, feeAccount, gold.Token, 5))
+	if n := b.bridge().Events; n != 1 {
 		t.Errorf("%d events are executed before the chain has the token", n)
+	}
+	b.wantRefusal("the change", b.rotate(m, twoGroups()...), "")
+	if got := balance(t, b.s, feeAccount, "GOLD"); got != "5" {
+		t.Errorf("the account has %s", got)
+	}
+}
+
+func TestRotateRejections(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	for _, by := range twoGroups() {
+		b.wantRefusal("a member sends it", b.try(by, addGold(b)), "not signed by the processor's key")
+	}
+	approver := newEVMWallet(30)
+	b.wantRefusal("one approver twice", b.rotate(b.change(2), newEVMWallet(10), approver, approver), "fewer than two")
+	b.wantRefusal("the present version", b.rotate(b.change(1), twoGroups()...), "has version 1 of the keys already")
+	dearer := addGold(b)
+	dearer.Bridges[0].Assets[0].Fee = chain.NewAmount(9)
+	b.wantRefusal("a fee that nobody has signed", b.execute(b.byProcessor(dearer)), "fewer than two")
+	unsigned := addGold(b)
+	unsigned.Bridges = append(unsigned.Bridges, secondBridge())
+	unsigned.Calls = append(unsigned.Calls, unsigned.Calls[0])
+	b.wantRefusal("a bridge that nobody has signed", b.execute(b.byProcessor(unsigned)), "bridge base: fewer than two")
+	for _, c := range []struct {
+		want string
+		edit func(m *RotateMessage)
+	}{
+		{"quorum 4 of 3", func(m *RotateMessage) { m.Listeners.Quorum = 4 }},
+		{"is among listeners too", func(m *RotateMessage) { m.Approvers = m.Listeners }},
+		{"0 calls for 1 bridges", func(m *RotateMessage) { m.Calls = m.Calls[:0] }},
+		{"must keep", func(m *RotateMessage) { m.Bridges[0].Contract[1]++ }},
+		{"must keep", func(m *RotateMessage) { m.Bridges[0].Assets = m.Bridges[0].Assets[:1] }},
+		{"must keep", func(m *RotateMessage) { m.Bridges[0].Assets[1].Token[1]++ }},
+		{"at most 2592000", func(m *RotateMessage) { m.Bridges[0].Delay = 1 << 31 }},
+	} {
+		m := b.change(2)
+		c.edit(m)
+		b.wantRefusal("a bad change", b.rotate(m, twoGroups()...), c.want)
+	}
+}
+
+func secondBridge() Config {
+	return Config{
+		Name: "base", ChainID: 8453, Contract: testContract, PayGas: 1, FeeAccount: feeAccount,
+		Assets: []Asset{{Asset: "base/ETH", MinWithdraw: chain.NewAmount(1)}},
+	}
+}
+
+// The payer of the gas gets the fee that a withdrawal has cost, and a user can refuse a higher one.
+func TestBridgeFees(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	if refused, earned := b.raiseFee(); !strings.Contains(refused, "leaves less than min_received") || earned != "10" {
+		t.Errorf("the user gets %q, and the payer has %s", refused, earned)
+	}
+}
+
+// raiseFee ends a withdrawal with the fee 3, and one with the fee 7. It returns the rejection of a user who expects the
+// old fee, and the balance of the payer.
+func (t *bridgeTest) raiseFee() (refused, earned string) {
+	t.Helper()
+	user, payer := newEVMWallet(1), ethsig.Address{9}
+	t.attest(deposit(1, user.pub, ethsig.Address{}, 1000))
+	w := withdrawal("eth", ethsig.Address{8}, "ETH", 50)
+	t.must(user, w)
+	m := t.change(2)
+	m.Bridges[0].Assets[0].Fee = chain.NewAmount(7)
+	t.wantRefusal("the new fee", t.rotate(m, twoGroups()...), "")
+	w.MinReceived = chain.NewAmount(43)
+	t.must(user, w)
+	w.MinReceived = chain.NewAmount(44)
+	refused = t.try(user, w)
+	events := []Event{t.end(2, 1, true), t.end(3, 2, false)}
+	events[0].Payer = payer
+	events[1].Payer = payer
+	t.attest(events...)
+	return refused, balance(t, t.s, chain.EVMAccount(payer), "ETH")
+}
+
+func TestResolveRejections(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	user := newEVMWallet(1)
+	b.attest(deposit(1, user.pub, ethsig.Address{}, 100))
+	b.must(user, withdrawal("eth", ethsig.Address{8}, "ETH", 23))
+	drop := ResolveMessage{Bridge: "eth", From: 1}
+	b.wantRefusal("a user", b.try(user, drop), "not a bridge signer")
+	burn := func(x Burn) ResolveMessage { return ResolveMessage{Bridge: "eth", From: 1, Burn: []Burn{x}} }
+	amount := chain.NewAmount(90)
+	for want, m := range map[string]ResolveMessage{
+		"has executed 0 resolutions":        {Bridge: "eth", Resolutions: 1},
+		"has not executed event 2":          {Bridge: "eth", From: 2},
+		"another history":                   {Bridge: "eth", From: 1, History: block.Hash{1}},
+		"either an account or a withdrawal": burn(Burn{Asset: "ETH", Amount: amount}),
+		"not of this bridge":                burn(Burn{Account: user.pub, Asset: "native", Amount: amount}),
+		"insufficient funds":                burn(Burn{Account: user.pub, Asset: "ETH", Amount: amount}),
+		"no open withdrawal has":            burn(Burn{Withdrawal: 1, Asset: "ETH", Amount: amount}),
+	} {
+		refused := ""
+		for _, by := range allGroups() {
+			refused += b.try(by, m)
+		}
+		b.wantRefusal("a bad vote", refused, want)
+	}
+	b.must(newEVMWallet(10), drop)
+	b.wantRefusal("the same vote", b.try(newEVMWallet(10), drop), "nothing new")
+	if got := b.bridge(); got.Resolutions != 0 || got.Events != 1 {
+		t.Errorf("%+v", got)
 	}
 }

@@ -16,7 +16,8 @@ type Domain struct {
 	ChainHash [32]byte // SHA-256 of the id of this chain
 }
 
-func (b *Config) domain(chainID string) *Domain {
+// Domain returns the domain of the bridge's contract, for the chain with this id.
+func (b *Config) Domain(chainID string) *Domain {
 	return &Domain{b.ChainID, b.Contract, sha256.Sum256([]byte(chainID))}
 }
 
@@ -41,14 +42,24 @@ func (d *Domain) Configure(version uint64, sets [32]byte) [32]byte {
 	return d.digest("Configure(uint64 version,bytes32 sets)", abiUint(version), sets)
 }
 
+// EmergencyAction is a decision of one group that only the contract executes. The contract has the same numbers.
+type EmergencyAction uint8
+
+// The actions (PROTOCOL B15, B16).
+const (
+	// EmergencyPause makes the contract refuse deposits and payments for the delay and a day.
+	EmergencyPause EmergencyAction = iota + 1
+	// EmergencyStop ends all payments that wait for the delay unpaid, so that they return to their accounts.
+	EmergencyStop
+)
+
 // Guard returns what groups sign for an action in a round.
 func (d *Domain) Guard(action EmergencyAction, round uint64) [32]byte {
 	return d.digest("Guard(uint8 action,uint64 round)", abiUint(uint64(action)), abiUint(round))
 }
 
 func (b *Config) withdrawalDigest(chainID string, w *Withdrawal) [32]byte {
-	w = w.payment(b)
-	return b.domain(chainID).Withdraw(w.ID, w.Token, w.To, w.Amount)
+	return b.Domain(chainID).Withdraw(w.ID, w.Token, w.To, w.Amount)
 }
 
 // WithdrawalDigest returns the EIP-712 digest that approvers and the processor sign.
@@ -83,5 +94,5 @@ func (s *State) PaymentCall(b *Bridge, w *Withdrawal, processor PaymentSigner) (
 	}
 	own := processor.Sign(s.WithdrawalDigest(b, w))
 	copy(signatures, own[:])
-	return &SignedPaymentCall{Withdrawal: *w.payment(&b.Config), Signatures: signatures}, true
+	return &SignedPaymentCall{Withdrawal: *w, Signatures: signatures}, true
 }

@@ -5,11 +5,11 @@
 //	attest    listeners report the contract's events; a quorum executes them
 //	withdraw  a user opens a withdrawal; an App calls [Withdraw]
 //	approve   approvers sign withdrawals
-//	rotate, activate_keys, set_fee   two of three groups change keys, assets and fees
-//	guard, dispute, resolve          the groups pause the bridge, and end a divergence from the contract
+//	rotate    the chain takes over the keys and settings that the contracts have installed
+//	resolve   all three groups drop events that the contract does not have, and burn a shortfall
 //
 // [Open] reads the bridges of a state, and [Bridges] those of a genesis file. FORMAT.md has the messages and the bytes
-// of the state, and ../PROTOCOL.md the rules B1 to B28.
+// of the state, and ../PROTOCOL.md the rules.
 //
 // [Withdraw] and the events are for applications. All else may change with every release.
 package ledger

@@ -37,22 +37,26 @@ func TestMutationBridge(t *testing.T) {
 	}
 }
 
-func TestMutationBridgeGuard(t *testing.T) {
-	for _, test := range []struct {
-		rule     Fault
-		scenario func(*guarded)
-		want     string
-	}{
-		{FaultWithdrawInPause, (*guarded).pauses, "a group: "},
-		{FaultPauseAgain, (*guarded).pauses, "the same group again: "},
-		{FaultKeysAtOnce, (*guarded).delayedKeys, "they wait"},
-		{FaultFeeStays, (*guarded).fees, "the payer has the old and the new fee"},
-		{FaultAnyFee, (*guarded).fees, "a user who expects the old fee: "},
-	} {
-		b := newGuarded(t)
-		b.e.Break(test.rule)
-		if test.scenario(b); len(b.wrong) == 0 || b.wrong[0] != test.want {
-			t.Errorf("%s: %q, want %q first", test.rule, b.wrong, test.want)
-		}
+func TestBridgeFees_Mutation(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	b.e.Break(FaultAnyFee, FaultFeeStays)
+	if refused, earned := b.raiseFee(); refused != "" || earned != "0" {
+		t.Errorf("without the rules the user gets %q, and the payer has %s", refused, earned)
 	}
+}
+
+// Without the mark, the App creates an asset that the contract will be asked to pay.
+func TestAddedAssetIsBacked_Mutation(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis(), newMinter())
+	b.e.Break(FaultMintAdded)
+	if err := mintBehindGold(b); err != nil {
+		t.Errorf("without the rule: %v", err)
+	}
+}
+
+// Without the rule, stolen keys of two groups take over the chain at once.
+func TestRotateRejections_Mutation(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	b.e.Break(FaultAnyRotator)
+	b.must(newEVMWallet(30), addGold(b))
 }

@@ -16,8 +16,7 @@ import (
 func FuzzBridgeEntries(f *testing.F) {
 	g := bridgeGenesis()
 	a, b := newEVMWallet(1).key.Address(), newEVMWallet(2).key.Address()
-	m := RotateMessage{Processor: newEVMWallet(3).pub, Listeners: g.Listeners, Approvers: g.Approvers}
-	f.Add((&bridgeProgress{events: 7, nextWithdrawal: 2}).encode())
+	f.Add((&Progress{Events: 7, Funds: []Funds{{Held: chain.NewAmount(300), Returned: 2}}}).encode())
 	f.Add(encodeVariants([]eventVariant{
 		{deposit(1, chain.PublicKey{1}, a, 5), []ethsig.Address{a}},
 		{done(1, 2, true), []ethsig.Address{b}},
@@ -27,24 +26,18 @@ func FuzzBridgeEntries(f *testing.F) {
 		[]ethsig.Address{a, b},
 	}}))
 	f.Add((&Withdrawal{Asset: "ETH", Amount: chain.NewAmount(5), Approvals: []Approval{{Approver: a}}}).encode())
-	f.Add((&rotation{m.encodeKeys(), make([]byte, 64)}).encode())
-	f.Add(m.encodeKeys())
 	f.Fuzz(func(t *testing.T, data []byte) {
 		again := func(kind string, ok bool, encode func() []byte) {
 			if ok && !bytes.Equal(encode(), data) {
 				t.Errorf("%s: %x is a second form of %x", kind, data, encode())
 			}
 		}
-		p, ok := decodeBridgeProgress(data)
-		again("progress", ok, p.encode)
+		p, err := DecodeProgress(data)
+		again("progress", err == nil, p.encode)
 		v, ok := decodeVariants(1, data)
 		again("votes", ok, func() []byte { return encodeVariants(v) })
-		w, ok := Bridges(g)[0].DecodeWithdrawal(1, data)
+		w, ok := Bridges(g)[0].decodeWithdrawal(1, data)
 		again("withdrawal", ok, func() []byte { return w.encode() })
-		r, ok := decodeRotation(data)
-		again("rotation", ok, r.encode)
-		k, ok := decodeKeys(data)
-		again("keys", ok, func() []byte { return k.encodeKeys() })
 	})
 }
 
@@ -66,7 +59,8 @@ func FuzzBridgeMessage(f *testing.F) {
 			deposit(5, user.pub, testToken, 1),
 		}},
 		ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}},
-		b.rotation(listener, 2, newEVMWallet(10), signerSet(1, newEVMWallet(40)), signerSet(1, newEVMWallet(41))),
+		addGold(b),
+		ResolveMessage{Bridge: "eth", From: 1, Burn: []Burn{{Withdrawal: 1, Asset: "ETH", Amount: chain.NewAmount(1)}}},
 	} {
 		text, err := json.Marshal(m)
 		if err != nil {

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"regexp"
 	"slices"
@@ -48,6 +49,15 @@ func readBridges(file *chain.Fields) (Module, error) {
 	return bridges, nil
 }
 
+// UnmarshalJSON reads a bridge as strictly as the chain does.
+func (b *Config) UnmarshalJSON(data []byte) error {
+	f, err := chain.ParseFields(data, "a bridge")
+	if err == nil {
+		*b, err = chain.ReadFields[Config](f)
+	}
+	return err
+}
+
 // Bridges returns the bridges of a genesis file, none if it has no such section. They share their memory with g.
 func Bridges(g *chain.Genesis) Module {
 	for _, m := range g.Modules {
@@ -77,17 +87,21 @@ func (m Module) Clone() chain.Module {
 
 // Genesis implements [chain.Module].
 func (m Module) Genesis(g *chain.Genesis, put func(key, value []byte)) (assets []string) {
-	text, err := codec.CompactJSON(m)
-	invariant(err == nil, "encode bridges: %v", err)
-	put([]byte(keyBridges), text)
-	put([]byte(keyBridgeProcessor), encodeBridgeProcessor(g.Processor.Bridge, 1))
+	put([]byte(keyBridges), m.encode())
+	put([]byte(keyBridgeProcessor), encodeBridgeProcessor(g.Processor.Bridge))
 	for i := range m {
-		put(bridgeKey(m[i].Name), (&bridgeProgress{nextWithdrawal: 1}).encode())
+		put(bridgeKey(m[i].Name), newProgress(len(m[i].Assets)).encode())
 		for _, a := range m[i].Assets {
 			assets = append(assets, a.Asset)
 		}
 	}
 	return assets
+}
+
+func (m Module) encode() []byte {
+	text, err := codec.CompactJSON(m)
+	invariant(err == nil, "encode bridges: %v", err)
+	return text
 }
 
 // Validate implements [chain.Module].
@@ -132,8 +146,8 @@ func validateBridges(g *chain.Genesis, bridges []Config, report func(format stri
 				bad("%s: is zero", f.field)
 			}
 		}
-		if b.Delay > maxDelay || b.Delay != bridges[0].Delay {
-			bad("delay: %d, at most %d and the same for all bridges, which share their keys", b.Delay, maxDelay)
+		if b.Delay > maxDelay {
+			bad("delay: %d, at most %d", b.Delay, maxDelay)
 		}
 		if b.PayGas > maxPayGas {
 			bad("pay_gas: %d, at most %d", b.PayGas, maxPayGas)
@@ -249,7 +263,7 @@ func (b *Config) sets(processor chain.PublicKey, listeners, approvers *chain.Sig
 	}
 	s := Sets{
 		ListenerQuorum: listeners.Quorum, ApproverQuorum: approvers.Quorum, PayGas: b.PayGas, Delay: b.Delay,
-		Closed: b.Closed, Listeners: addresses(listeners), Approvers: addresses(approvers),
+		Closed: b.Closed, Terms: b.terms(), Listeners: addresses(listeners), Approvers: addresses(approvers),
 	}
 	s.Processor, _ = processor.EVMAddress()
 	for _, a := range b.Assets {
@@ -259,8 +273,16 @@ func (b *Config) sets(processor chain.PublicKey, listeners, approvers *chain.Sig
 	return s
 }
 
-// GenesisSets returns the first sets for the contract of a bridge. It needs only the bridge's fields Name, PayGas and
-// Assets, so that the contract can be deployed before its address is in the genesis file. It returns false if there is
+// terms returns [Sets.Terms]. The contract and its block are left out, because they are unknown before the deployment.
+func (b *Config) terms() block.Hash {
+	c := *b
+	c.Contract = ethsig.Address{}
+	c.Start = 0
+	return sha256.Sum256(Module{c}.encode())
+}
+
+// GenesisSets returns the first sets for the contract of a bridge. It does not need the bridge's fields Contract and
+// Start, so that the contract can be deployed before its address is in the genesis file. It returns false if there is
 // no such bridge.
 func GenesisSets(g *chain.Genesis, name string) (Sets, bool) {
 	b := Bridges(g).Bridge(name)

@@ -177,8 +177,7 @@ func TestNamesInClients(t *testing.T) {
 		names = append(names, e.Fields.Name())
 	}
 	slices.Sort(names)
-	const want = "BridgeEventFields announcedFields bridgeNameFields feeFields guardFields resolvedFields " +
-		"rotatedFields unorderedFields"
+	const want = "BridgeEventFields resolvedFields rotatedFields"
 	if got := strings.Join(slices.Compact(names), " "); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}

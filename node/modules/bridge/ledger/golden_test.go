@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
@@ -18,9 +17,11 @@ var updateBlocks = flag.Bool("update-blocks", false, "write testdata/blocks.txt"
 
 // transcript sends messages, and records each block or rejection.
 type transcript struct {
-	*guarded
-	lines []string
-	types map[string]bool // of the messages in blocks
+	*bridgeTest
+	user                 evmWallet
+	listeners, approvers []evmWallet
+	lines                []string
+	types                map[string]bool // of the messages in blocks
 }
 
 func (r *transcript) send(message any, by ...evmWallet) {
@@ -47,20 +48,10 @@ func (r *transcript) events(events ...Event) {
 	r.send(AttestMessage{"eth", events}, r.listeners[:2]...)
 }
 
-// twoGroups returns the processor and a quorum of the approvers.
-func (r *transcript) twoGroups() []evmWallet {
-	return append([]evmWallet{r.processor}, r.approvers[:2]...)
-}
-
-func (r *transcript) change(version uint64, c Change) {
-	m := RotateMessage{
-		Version: version, Processor: r.processor.pub, Change: &c,
-		Listeners: signerSet(2, r.listeners...), Approvers: signerSet(2, r.approvers...),
-	}
-	for _, by := range r.twoGroups() {
-		m.Signatures = []RotateSignature{{"eth", by.key.Sign(m.Digest("test", &r.bridge().Config))}}
-		r.send(m, by)
-	}
+func (r *transcript) install(m *RotateMessage) {
+	r.wantRefusal("a change", r.rotate(m, twoGroups()...), "")
+	r.types[rotateType] = true
+	r.note("rotate in block %d %s %s", r.s.Height(), r.s.BlockHash(), r.eventTypes())
 }
 
 func (r *transcript) payments() {
@@ -77,19 +68,9 @@ func (r *transcript) payments() {
 	paid.Payer = ethsig.Address{9}
 	r.send(AttestMessage{"eth", []Event{done(3, 1, false)}}, r.listeners[2])
 	r.events(paid, r.end(4, 2, false), deposit(5, r.user.pub, ethsig.Address{0x60}, 7))
-	r.send(SetFeeMessage{"eth", "ETH", chain.NewAmount(20), chain.NewAmount(4)}, r.twoGroups()...)
 }
 
-func (r *transcript) emergency() {
-	for _, action := range []EmergencyAction{EmergencyStop, EmergencyPause, EmergencyResume} {
-		for _, by := range r.twoGroups() {
-			r.send(r.bridge().EmergencyVote("test", action, 0, by.key), by)
-		}
-		r.send(withdrawal("eth", ethsig.Address{8}, "ETH", 20), r.user)
-	}
-}
-
-// divergence undoes a deposit that its account has spent, an unordered payment, and the ends of two withdrawals.
+// divergence drops a deposit that its account has spent, an unordered payment, and the ends of two withdrawals.
 func (r *transcript) divergence() {
 	thief := newEVMWallet(2)
 	r.events(deposit(6, thief.pub, ethsig.Address{}, 500))
@@ -97,44 +78,41 @@ func (r *transcript) divergence() {
 	pay := map[string]any{"type": "transfer", "to": r.user.pub, "asset": "ETH", "amount": "100"}
 	r.send(pay, thief)
 	r.events(Event{ID: 7, Kind: KindDone, Withdrawal: 9, Paid: true, Amount: chain.NewAmount(8)})
-	r.send(DisputeMessage{"eth", 0, true}, r.approvers[:2]...)
-	r.send(pay, thief)
-	r.send(ResolveMessage{
-		Bridge: "eth", Events: 7, History: r.bridge().History, Keep: 2, LossAccount: feeAccount,
-		Void: []uint64{r.bridge().NextWithdrawal - 1}, Take: []Holding{{thief.pub, "ETH", chain.NewAmount(200)}},
-	}, append(r.twoGroups(), r.listeners[:2]...)...)
-	r.send(DisputeMessage{"eth", 1, false}, r.approvers[:2]...)
+	kept, err := r.s.ProgressAfter("eth", 2)
+	if err != nil {
+		r.Fatal(err)
+	}
+	r.send(ResolveMessage{Bridge: "eth", From: 3, History: kept.History, Burn: []Burn{
+		{Account: thief.pub, Asset: "ETH", Amount: chain.NewAmount(200)},
+		{Withdrawal: r.bridge().NextWithdrawal - 1, Asset: "ETH", Amount: chain.NewAmount(197)},
+		{Account: r.user.pub, Asset: "ETH", Amount: chain.NewAmount(500)},
+	}}, allGroups()...)
 	sets := r.s.Sets(r.bridge())
 	r.events(deposit(3, thief.pub, ethsig.Address{}, 1000), deposit(4, feeAccount, ethsig.Address{}, 1000),
 		Event{ID: 5, Kind: KindConfigured, Version: 1, Sets: sets.Hash()})
 }
 
 func (r *transcript) changes() {
-	gold := Asset{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)}
-	r.change(2, Change{Bridge: "eth", Assets: []Asset{gold}, Deposits: DepositsClosed})
-	r.send(map[string]any{"type": "mint", "asset": "GOLD", "n": 5}, r.user)
+	m := addGold(r.bridgeTest)
+	m.Bridges[0].Closed = true
 	r.events(Event{ID: 6, Kind: KindConfigured, Version: 2}, deposit(7, r.user.pub, gold.Token, 5))
-	r.send(ActivateKeysMessage{}, r.user)
-	r.skip(time.Hour)
-	r.send(ActivateKeysMessage{}, r.user)
-	r.change(3, Change{New: Config{
-		Name: "base", ChainID: 8453, Contract: testContract, PayGas: 1, Delay: 3600, FeeAccount: feeAccount,
-		Assets: []Asset{{Asset: "base/ETH", MinWithdraw: chain.NewAmount(1)}},
-	}})
-	r.skip(time.Hour)
-	r.send(ActivateKeysMessage{}, r.user)
+	r.install(m)
+	r.send(map[string]any{"type": "mint", "asset": "GOLD", "n": 5}, r.user)
+	m = r.change(3)
+	m.Bridges = append(m.Bridges, secondBridge())
+	m.Calls = append(m.Calls, RotateCall{Version: 1})
+	r.install(m)
 }
 
 // Stored chains must execute as they did: the hash of a block covers its state root, and that covers the events.
 func TestGoldenBlocks(t *testing.T) {
 	g := bridgeGenesis()
-	Bridges(g)[0].Delay = 3600
 	app := newMinter().(minter)
 	app.Handlers = append(app.Handlers, chain.Transfers())
-	r := &transcript{types: map[string]bool{}, guarded: &guarded{
-		bridgeTest: newBridgeTest(t, g, app), processor: newEVMWallet(10), user: newEVMWallet(1),
+	r := &transcript{
+		types: map[string]bool{}, bridgeTest: newBridgeTest(t, g, app), user: newEVMWallet(1),
 		listeners: newEVMWallets(20, 3), approvers: newEVMWallets(30, 3),
-	}}
+	}
 	file, err := json.Marshal(g)
 	if err != nil {
 		t.Fatal(err)
@@ -143,13 +121,9 @@ func TestGoldenBlocks(t *testing.T) {
 	r.note("genesis source %x, block %s", r.e.GenesisSource(), r.s.BlockHash())
 	r.events(Event{ID: 1, Kind: KindConfigured, Version: 1}, deposit(2, r.user.pub, ethsig.Address{}, 1000))
 	r.payments()
-	r.emergency()
 	r.divergence()
 	r.changes()
-	for _, typ := range []string{
-		withdrawType, attestType, approveType, rotateType, emergencyType, activateKeysType, setFeeType, disputeType,
-		resolveType,
-	} {
+	for _, typ := range []string{withdrawType, attestType, approveType, rotateType, resolveType} {
 		if !r.types[typ] {
 			t.Errorf("no block has the message %s", typ)
 		}

@@ -3,13 +3,14 @@ package ledger
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // evmWallet is an external wallet. Its key depends only on its number.
@@ -164,39 +165,62 @@ func (t *bridgeTest) approve(by evmWallet, ids ...uint64) string {
 	return t.try(by, m)
 }
 
-// rotation returns a vote of a key for new keys, with a signature for each bridge.
-func (t *bridgeTest) rotation(by evmWallet, version uint64, processor evmWallet, listeners,
-	approvers chain.SignerSet,
-) RotateMessage {
-	t.Helper()
-	m := RotateMessage{Version: version, Processor: processor.pub, Listeners: listeners, Approvers: approvers}
-	bridges, err := t.s.Bridges()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range bridges {
-		digest := m.Digest("test", &bridges[i].Config)
-		m.Signatures = append(m.Signatures, RotateSignature{bridges[i].Name, by.key.Sign(digest)})
+// rotation returns a message for other keys and the present settings, without signatures.
+func (t *bridgeTest) rotation(version uint64, processor evmWallet, listeners, approvers chain.SignerSet,
+) *RotateMessage {
+	m := &RotateMessage{Processor: processor.pub, Listeners: listeners, Approvers: approvers}
+	m.Bridges = Module(t.s.params.bridges).Clone().(Module)
+	for range m.Bridges {
+		m.Calls = append(m.Calls, RotateCall{Version: version})
 	}
 	return m
 }
 
-// rotateVotes returns the keys of all votes in the state, also of voters that have left.
-func (t *bridgeTest) rotateVotes() (votes []*RotateMessage) {
-	t.Helper()
-	prefix := []byte(keyRotatePrefix)
-	if err := t.s.Map().Range(prefix, codec.PrefixEnd(prefix), func(_, value []byte) bool {
-		vote, _ := decodeRotation(value)
-		m, ok := decodeKeys(vote.keys)
-		if !ok {
-			t.Errorf("malformed vote %x", value)
+// change returns a message for the present keys and settings, without signatures.
+func (t *bridgeTest) change(version uint64) *RotateMessage {
+	return t.rotation(version, evmWallet{pub: t.s.PaymentKey()}, t.s.Listeners(), t.s.Approvers())
+}
+
+// twoGroups returns the first processor's key for bridges, and a quorum of the first approvers.
+func twoGroups() []evmWallet { return append(newEVMWallets(30, 2), newEVMWallet(10)) }
+
+// allGroups adds a quorum of the first listeners to twoGroups.
+func allGroups() []evmWallet { return append(twoGroups(), newEVMWallets(20, 2)...) }
+
+// signed replaces the signatures of a message.
+func signed(m *RotateMessage, by ...evmWallet) *RotateMessage {
+	for i := range m.Calls {
+		m.Calls[i].Signatures = []block.Signature{}
+		for _, w := range by {
+			m.Calls[i].Signatures = append(m.Calls[i].Signatures, w.key.Sign(m.Digest("test", i)))
 		}
-		votes = append(votes, m)
-		return true
-	}); err != nil {
+	}
+	return m
+}
+
+// byProcessor returns a transaction of the key that signs blocks.
+func (t *bridgeTest) byProcessor(message any) *block.Tx {
+	t.Helper()
+	a, err := t.s.Account(processor.pub)
+	text, failed := json.Marshal(message)
+	if err := errors.Join(err, failed); err != nil {
 		t.Fatal(err)
 	}
-	return votes
+	return processor.send(a.Nonce, string(text))
+}
+
+// rotate sends a message with the signatures of keys, and returns why it is refused.
+func (t *bridgeTest) rotate(m *RotateMessage, by ...evmWallet) string {
+	t.Helper()
+	return t.execute(t.byProcessor(signed(m, by...)))
+}
+
+// wantRefusal fails the test unless a rejection contains want. An empty want means that there is none.
+func (t *bridgeTest) wantRefusal(name, got, want string) {
+	t.Helper()
+	if !strings.Contains(got, want) || (got == "") != (want == "") {
+		t.Errorf("%s: %q, want %q", name, got, want)
+	}
 }
 
 func deposit(id uint64, account chain.PublicKey, token ethsig.Address, amount uint64) Event {

@@ -108,11 +108,6 @@ func TestBridgeRejections(t *testing.T) {
 	withdraw := func(to ethsig.Address, asset string, amount uint64) WithdrawMessage {
 		return withdrawal("eth", to, asset, amount)
 	}
-	sets := func(quorum int) chain.SignerSet { return signerSet(quorum, newEVMWallets(40, 2)...) }
-	next := b.rotation(approvers[0], 2, newEVMWallet(10), sets(1), signerSet(1, approvers...))
-	b.must(approvers[0], next)
-	wrong := next
-	wrong.Signatures = []RotateSignature{}
 	for _, c := range []struct {
 		by      evmWallet
 		message any
@@ -161,23 +156,6 @@ func TestBridgeRejections(t *testing.T) {
 		},
 		{approvers[1], ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 2}}}, "nothing new"},
 		{approvers[0], ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}}, "nothing new"},
-		{user, next, "not a bridge signer"},
-		{
-			approvers[1], b.rotation(approvers[1], 3, newEVMWallet(10), sets(1), signerSet(1, approvers...)),
-			"version is not the next",
-		},
-		{
-			approvers[1], b.rotation(approvers[1], 2, newEVMWallet(10), sets(3), signerSet(1, approvers...)),
-			"bad sets (as in genesis): quorum 3 of 2 public_keys",
-		},
-		{
-			approvers[1], b.rotation(approvers[1], 2, newEVMWallet(40), sets(1), signerSet(1, approvers...)),
-			"bad sets (as in genesis): listeners: " + newEVMWallet(40).key.Address().String() +
-				" is among processor.bridge too",
-		},
-		{approvers[1], next, "signature missing or wrong for bridge eth"},
-		{approvers[1], wrong, "signature missing or wrong for bridge eth"},
-		{approvers[0], next, "nothing new"},
 	} {
 		if got := b.try(c.by, c.message); got != c.want {
 			t.Errorf("%+v: %q, want %q", c.message, got, c.want)
@@ -242,13 +220,14 @@ func TestBridgeDecoding(t *testing.T) {
 		t.Error(err)
 	}
 	most, _ := chain.ParseAmount("115792089237316195423570985008687907853269984665640564039457584007913129639935")
+	sets := b.s.Sets(b.bridge())
 	for i, e := range []Event{
 		{Kind: KindDeposit, Account: chain.PublicKey{31: 1}, Token: ethsig.Address{7}, Amount: most},
 		// an unknown token
 		// a key that anybody can sign for
 		{Kind: KindDeposit, Account: chain.PublicKey{0: 1}, Token: ethsig.Address{}, Amount: chain.Amount{}},
 		{Kind: KindDone, At: math.MaxUint64, Withdrawal: math.MaxUint64},
-		{Kind: KindConfigured, Version: math.MaxUint64},
+		{Kind: KindConfigured, Version: math.MaxUint64, Sets: sets.Hash()},
 	} {
 		e.ID = uint64(i + 1)
 		b.attest(e)
@@ -397,23 +376,11 @@ func TestRotate(t *testing.T) {
 
 	newListeners, newApprovers := signerSet(1, listeners[0], newEVMWallet(40)),
 		signerSet(2, approvers[0], newEVMWallet(50))
-	vote := func(by evmWallet) {
-		t.Helper()
-		b.must(by, b.rotation(by, 2, newEVMWallet(60), newListeners, newApprovers))
-	}
-	vote(listeners[0])
-	vote(approvers[0])
-	vote(approvers[1]) // one group
-	if votes := b.rotateVotes(); len(votes) != 3 || votes[0].Processor != newEVMWallet(60).pub ||
-		b.s.KeysVersion() != 1 {
-		t.Fatalf("votes %+v", votes)
-	}
-	vote(newEVMWallet(10)) // the processor is the second group
-	if got := b.eventTypes(); b.s.KeysVersion() != 2 || got != "bridge.rotated mint bridge.deposit " {
-		t.Fatalf("version %d, events %q", b.s.KeysVersion(), got) // one vote is a quorum of the new listeners
-	}
-	if votes := b.rotateVotes(); len(votes) != 0 {
-		t.Errorf("votes %+v", votes)
+	m := b.rotation(2, newEVMWallet(60), newListeners, newApprovers)
+	b.wantRefusal("one group", b.rotate(m, listeners[0], approvers[0], approvers[1]), "fewer than two groups")
+	b.wantRefusal("two groups", b.rotate(m, twoGroups()...), "")
+	if got := b.eventTypes(); b.bridge().KeysVersion != 2 || got != "bridge.rotated mint bridge.deposit " {
+		t.Fatalf("%+v, events %q", b.bridge(), got) // one vote is a quorum of the new listeners
 	}
 	sets := b.s.Sets(b.bridge())
 	if sets.Processor != newEVMWallet(60).key.Address() || sets.ListenerQuorum != 1 ||
@@ -437,97 +404,7 @@ func TestRotate(t *testing.T) {
 	}); got != "not a listener" {
 		t.Error(got)
 	}
-
-	// The contract gets the sets with the signatures of both groups, and reports them.
-	b.must(newEVMWallet(40), AttestMessage{"eth", []Event{{ID: 3, Kind: KindConfigured, Version: 1}}})
-	order, err := b.s.ConfigureCall(b.bridge())
-	if err != nil || order == nil || order.Version != 2 || !reflect.DeepEqual(order.Sets, sets) ||
-		len(order.Signatures) != 4*ethsig.SignatureBytes {
-		t.Fatalf("signed call %+v, %v", order, err)
-	}
-	b.must(newEVMWallet(40), AttestMessage{
-		"eth",
-		[]Event{{ID: 4, Kind: KindConfigured, Version: 2, Sets: sets.Hash()}},
-	})
-	if order, err := b.s.ConfigureCall(b.bridge()); order != nil || err != nil {
-		t.Errorf("signed call %+v, %v", order, err)
-	}
-}
-
-// The signatures of a vote stay valid for the contract, whatever its sender votes for later. So the vote counts on the
-// chain too.
-func TestRotateVotesStay(t *testing.T) {
-	b := newBridgeTest(t, bridgeGenesis())
-	approvers, processor := newEVMWallets(30, 3), newEVMWallet(10)
-	vote := func(by evmWallet, next byte) string {
-		return b.try(by, b.rotation(by, 2, newEVMWallet(next), signerSet(1, newEVMWallet(40)),
-			signerSet(1, newEVMWallet(41))))
-	}
-	for next := range byte(maxRotateVotes) {
-		if refused := vote(processor, 60+next); refused != "" {
-			t.Fatal(refused)
-		}
-	}
-	if got := vote(processor, 60); got != "nothing new" {
-		t.Error(got)
-	}
-	if got := vote(processor, 59); got != "voted for 8 other keys already" {
-		t.Error(got)
-	}
-	for _, a := range approvers[:2] {
-		if refused := vote(a, 61); refused != "" {
-			t.Fatal(refused)
-		}
-	}
-	if sets := b.s.Sets(b.bridge()); b.s.KeysVersion() != 2 ||
-		sets.Processor != newEVMWallet(61).key.Address() {
-		t.Errorf("version %d, %+v: the contract accepts the keys, and the chain does not have them",
-			b.s.KeysVersion(), sets)
-	}
-	if votes := b.rotateVotes(); len(votes) != 0 {
-		t.Errorf("votes %+v", votes)
-	}
-}
-
-// Each of two contracts gets the signatures that are for it, also when it has missed a rotation.
-func TestRotateTwoBridges(t *testing.T) {
-	g := bridgeGenesis()
-	other := Bridges(g)[0]
-	other.Name, other.ChainID, other.Assets = "base", 8453,
-		[]Asset{{Asset: "ETH.base", MinWithdraw: chain.NewAmount(1)}}
-	SetBridges(g, append(Bridges(g), other)...)
-	b := newBridgeTest(t, g)
-	processor, approvers := newEVMWallet(10), newEVMWallets(30, 2)
-	for version := uint64(2); version <= 3; version++ {
-		for _, k := range append(approvers, processor) { // they stay, the listeners change
-			b.must(k, b.rotation(k, version, processor, signerSet(1, newEVMWallet(byte(40+version))),
-				signerSet(2, approvers...)))
-		}
-	}
-	listener := newEVMWallet(43)
-	for next := uint64(2); next <= 3; next++ {
-		for _, name := range []string{"eth", "base"} {
-			before := next - 1
-			b.must(listener, AttestMessage{name, []Event{{ID: before, Kind: KindConfigured, Version: before}}})
-			bridge, err := b.s.Bridge(name)
-			if err != nil {
-				t.Fatal(err)
-			}
-			order, err := b.s.ConfigureCall(bridge)
-			if err != nil || order == nil || order.Version != next ||
-				order.Sets.Listeners[0] != newEVMWallet(byte(40+next)).key.Address() {
-				t.Fatalf("%s: signed call %+v, %v", name, order, err)
-			}
-			by := signers(bridge.domain("test").Configure(next, order.Sets.Hash()), order.Signatures)
-			if len(by) != 3 ||
-				!ascends(by, []ethsig.Address{
-					processor.key.Address(), approvers[0].key.Address(),
-					approvers[1].key.Address(),
-				}) {
-				t.Errorf("%s: version %d is signed by %v", name, next, by)
-			}
-		}
-	}
+	b.wantRefusal("keys that have left", b.rotate(b.change(3), twoGroups()...), "fewer than two groups")
 }
 
 // The entries fit the state with the largest sets, when all votes differ.
@@ -535,18 +412,13 @@ func TestLargestSets(t *testing.T) {
 	const largestSet = 1024 // of a genesis file
 	var variants []eventVariant
 	w := Withdrawal{Asset: strings.Repeat("x", codec.MaxNameBytes)}
-	m := RotateMessage{}
 	for i := range largestSet {
 		a := ethsig.Address{byte(i >> 8), byte(i), 1}
 		variants = append(variants, eventVariant{deposit(1, chain.PublicKey{}, a, 1), []ethsig.Address{a}})
 		w.Approvals = append(w.Approvals, Approval{Approver: a})
-		m.Listeners.PublicKeys = append(m.Listeners.PublicKeys, chain.EVMAccount(a))
 	}
-	m.Approvers = m.Listeners
-	order := rotation{m.encodeKeys(), make([]byte, (1+2*largestSet)*ethsig.SignatureBytes)}
 	for name, entry := range map[string][]byte{
 		"event": encodeVariants(variants), "withdrawal": w.encode(),
-		"rotation": order.encode(),
 	} {
 		if len(entry) > 1<<20 {
 			t.Errorf("%s: %d bytes", name, len(entry))

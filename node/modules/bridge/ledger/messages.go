@@ -15,6 +15,7 @@ const (
 	attestType   = "attest"
 	approveType  = "approve"
 	rotateType   = "rotate"
+	resolveType  = "resolve"
 )
 
 // maxBridgeItems bounds the events of an [AttestMessage] and the withdrawals of an [ApproveMessage]. A listener may
@@ -27,7 +28,7 @@ type WithdrawMessage struct {
 	To     ethsig.Address `json:"to"`
 	Asset  string         `json:"asset"`
 	Amount chain.Amount   `json:"amount"`
-	// MinReceived rejects the message if the fee leaves less of the amount: the fee may have changed (PROTOCOL B19).
+	// MinReceived rejects the message if the fee leaves less of the amount: the fee may have changed (PROTOCOL B18).
 	MinReceived chain.Amount `json:"min_received,omitzero"`
 }
 
@@ -46,26 +47,6 @@ type ApproveMessage struct {
 // ApprovedWithdrawal has the signature of [State.WithdrawalDigest].
 type ApprovedWithdrawal struct {
 	ID        uint64          `json:"id"`
-	Signature block.Signature `json:"signature"`
-}
-
-// RotateMessage is a vote to replace the keys of all bridges. It takes effect when two of three groups have sent the
-// same keys: the processor, the quorum of the listeners, the quorum of the approvers.
-type RotateMessage struct {
-	// Version is the one after [State.KeysVersion].
-	Version   uint64          `json:"version"`
-	Processor chain.PublicKey `json:"processor"`
-	Listeners chain.SignerSet `json:"listeners"`
-	Approvers chain.SignerSet `json:"approvers"`
-	// Change is nil if only keys change.
-	Change *Change `json:"change,omitempty"`
-	// Signatures has one for each bridge, in the order of the genesis file.
-	Signatures []RotateSignature `json:"signatures"`
-}
-
-// RotateSignature has the signature of [RotateMessage.Digest].
-type RotateSignature struct {
-	Bridge    string          `json:"bridge"`
 	Signature block.Signature `json:"signature"`
 }
 
@@ -96,10 +77,9 @@ func (m ApproveMessage) MarshalJSON() ([]byte, error) {
 	return marshalMessage(approveType, fields(m))
 }
 
-// MarshalJSON returns the message.
-func (m RotateMessage) MarshalJSON() ([]byte, error) {
-	type fields RotateMessage
-	return marshalMessage(rotateType, fields(m))
+func decodeWithdraw(f *chain.Fields) (chain.ModuleMessage, error) {
+	m, err := chain.ReadFields[WithdrawMessage](f)
+	return &m, err
 }
 
 func decodeApprove(f *chain.Fields) (chain.ModuleMessage, error) {
@@ -155,33 +135,4 @@ func readBridgeEvent(f *chain.Fields) (Event, error) {
 		f.Fail("kind", "is none of "+KindDeposit+", "+KindDone+", "+KindConfigured)
 	}
 	return e, f.Err()
-}
-
-func decodeRotate(f *chain.Fields) (chain.ModuleMessage, error) {
-	m := &RotateMessage{Version: f.Uint64("version")}
-	f.Text("processor", &m.Processor)
-	listeners := f.Object("listeners")
-	approvers := f.Object("approvers")
-	signatures := f.Objects("signatures")
-	var change *chain.Fields
-	if f.Has("change") {
-		change = f.Object("change")
-	}
-	err := f.Err()
-	if err == nil && change != nil {
-		m.Change = &Change{}
-		*m.Change, err = chain.ReadFields[Change](change)
-	}
-	if err == nil {
-		m.Listeners, err = chain.ReadSignerSet(listeners)
-	}
-	if err == nil {
-		m.Approvers, err = chain.ReadSignerSet(approvers)
-	}
-	for i := 0; i < len(signatures) && err == nil; i++ {
-		var s RotateSignature
-		s, err = chain.ReadFields[RotateSignature](signatures[i])
-		m.Signatures = append(m.Signatures, s)
-	}
-	return m, err
 }

@@ -1,9 +1,9 @@
 package ledger
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -27,25 +27,12 @@ func (Module) Wallets() bool { return true }
 // Messages implements [chain.Module].
 func (Module) Messages() []chain.ModuleMessageType {
 	return []chain.ModuleMessageType{
-		{Name: withdrawType, Decode: decodeFields[WithdrawMessage]},
+		{Name: withdrawType, Decode: decodeWithdraw},
 		{Name: attestType, OfRole: true, Decode: decodeAttest},
 		{Name: approveType, OfRole: true, Decode: decodeApprove},
 		{Name: rotateType, OfRole: true, Decode: decodeRotate},
-		{Name: emergencyType, OfRole: true, Decode: decodeEmergency},
-		{Name: activateKeysType, OfRole: true, Decode: decodeFields[ActivateKeysMessage]},
-		{Name: setFeeType, OfRole: true, Decode: decodeFields[SetFeeMessage]},
-		{Name: disputeType, OfRole: true, Decode: decodeFields[DisputeMessage]},
 		{Name: resolveType, OfRole: true, Decode: decodeResolve},
 	}
-}
-
-// decodeFields decodes a message whose fields need no further check.
-func decodeFields[M any, P interface {
-	*M
-	chain.ModuleMessage
-}](f *chain.Fields) (chain.ModuleMessage, error) {
-	m, err := chain.ReadFields[M](f)
-	return P(&m), err
 }
 
 // Describe implements [chain.Module].
@@ -53,23 +40,16 @@ func (Module) Describe() ([]chain.MessageType, []chain.EventType) {
 	movement := chain.Emits[BridgeEventFields]
 	return chain.Handlers{chain.On[WithdrawMessage](withdrawType, nil)}.Messages(), []chain.EventType{
 		movement(EventDeposit), movement(EventWithdrawal), movement(EventPaid),
-		movement(EventReturned), movement(EventSurplus),
-		chain.Emits[rotatedFields](EventRotated), chain.Emits[announcedFields](EventAnnounced),
-		chain.Emits[guardFields](EventEmergency), chain.Emits[feeFields](EventFeeSet),
-		chain.Emits[bridgeNameFields](EventStopped), chain.Emits[bridgeNameFields](EventContinued),
-		movement(EventReopened), chain.Emits[resolvedFields](EventResolved),
-		chain.Emits[unorderedFields](EventUnordered),
+		movement(EventReturned), movement(EventSurplus), movement(EventReopened), movement(EventReduced),
+		chain.Emits[rotatedFields](EventRotated), chain.Emits[resolvedFields](EventResolved),
 	}
 }
 
-// CheckTransfer implements [chain.Module]. It returns [ErrBridgeStopped].
-func (Module) CheckTransfer(h chain.Host, asset string) error {
-	return (&execution{Host: h}).checkMoves(asset)
-}
-
-// CheckSupply implements [chain.Module]. It returns [ErrBridgedAsset].
+// CheckSupply implements [chain.Module]. It returns [ErrBridgedAsset], also for an asset that this block has added.
 func (Module) CheckSupply(h chain.Host, asset string) error {
-	if (&execution{Host: h}).bridged(asset) {
+	ex := &execution{Host: h}
+	lists := func(b Config) bool { return b.asset(asset) != nil }
+	if slices.ContainsFunc(ex.parent().bridges, lists) || ex.added(asset) {
 		return ErrBridgedAsset
 	}
 	return nil
@@ -92,12 +72,15 @@ func (Module) Call(h chain.Host, request any) (any, error) {
 // params are the decoded parameters of the bridges.
 type params struct {
 	chainID         string
+	processor       chain.PublicKey // the key that signs blocks
 	listeners       chain.SignerSet
 	approvers       chain.SignerSet
 	bridges         []Config
 	bridgeProcessor chain.PublicKey
-	bridgeVersion   uint64 // of bridgeProcessor, listeners and approvers
 }
+
+// sets returns the present sets for the contract of a bridge.
+func (p *params) sets(b *Config) Sets { return b.sets(p.bridgeProcessor, &p.listeners, &p.approvers) }
 
 // Params implements [chain.Module].
 func (Module) Params(get func(key []byte) ([]byte, bool, error), core chain.CoreParams) (any, error) {
@@ -108,7 +91,7 @@ func (Module) Params(get func(key []byte) ([]byte, bool, error), core chain.Core
 	if !ok {
 		return nil, nil
 	}
-	p := &params{chainID: core.ChainID, listeners: core.Listeners, approvers: core.Approvers}
+	p := &params{chainID: core.ChainID, processor: core.Processor, listeners: core.Listeners, approvers: core.Approvers}
 	file, err := chain.ParseFields(fmt.Appendf(nil, `{%q:%s}`, section, data), "it")
 	if err == nil {
 		p.bridges, err = readBridges(file)
@@ -120,11 +103,10 @@ func (Module) Params(get func(key []byte) ([]byte, bool, error), core chain.Core
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", keyBridgeProcessor, err)
 	}
-	if len(keys) != 1+len(p.bridgeProcessor)+8 || keys[0] != bridgeLayout {
+	if len(keys) != 1+len(p.bridgeProcessor) || keys[0] != bridgeLayout {
 		return nil, fmt.Errorf("%w: %s", chain.ErrBadState, keyBridgeProcessor)
 	}
 	p.bridgeProcessor = chain.PublicKey(keys[1:])
-	p.bridgeVersion = binary.BigEndian.Uint64(keys[1+len(p.bridgeProcessor):])
 	return p, nil
 }
 
@@ -150,8 +132,8 @@ func Open(s *chain.State) (*State, error) {
 // execution is the execution of one message, or of one call of the App.
 type execution struct{ chain.Host }
 
-// parent returns the parameters after the block before. Withdrawals and the App use them, so a change of the bridges
-// affects users from the next block on.
+// parent returns the parameters after the block before. Withdrawals use them, so a change of the bridges affects users
+// from the next block on.
 func (ex *execution) parent() *params { return ex.ParentParams().(*params) }
 
 // params returns the parameters with the changes of this block. The messages of the three groups use them.

@@ -93,13 +93,13 @@ type bridgeWorld struct {
 	contract *naiveContract
 	users    []evmWallet
 	keys     map[chain.PublicKey]evmWallet // of all bridge signers, former and future ones too
-	previous *State
 
 	votes   map[uint64]map[chain.PublicKey]Event // the newest vote of each listener
-	wishes  map[chain.PublicKey][]string         // the votes of each bridge signer for new keys
 	ended   map[uint64]string                    // how each withdrawal ended
 	balance map[chain.PublicKey]map[string]uint64
 	open    map[uint64]Withdrawal
+	// installed has the contract's keys while the chain lacks them.
+	installed *RotateMessage
 }
 
 const liars = 2 // of the listeners 20 and 21; each set needs 3 votes, and has 5 listeners
@@ -110,8 +110,8 @@ func newBridgeWorld(tb testing.TB, seed uint64, prepare func(e *chain.Executor))
 	g.Listeners, g.Approvers = signerSet(3, newEVMWallets(20, 5)...), signerSet(2, newEVMWallets(30, 3)...)
 	w := &bridgeWorld{
 		bridgeTest: newBridgeTest(tb, g), r: rand.New(rand.NewPCG(seed, 3)), users: newEVMWallets(1, 4),
-		keys:  map[chain.PublicKey]evmWallet{},
-		votes: map[uint64]map[chain.PublicKey]Event{}, wishes: map[chain.PublicKey][]string{},
+		keys:    map[chain.PublicKey]evmWallet{},
+		votes:   map[uint64]map[chain.PublicKey]Event{},
 		ended:   map[uint64]string{},
 		balance: map[chain.PublicKey]map[string]uint64{feeAccount: {}}, open: map[uint64]Withdrawal{},
 	}
@@ -141,7 +141,7 @@ func (w *bridgeWorld) run(steps int) error {
 		if w.bridge().Events == uint64(len(w.contract.events)) && len(w.open) == 0 {
 			return nil
 		}
-		for _, do := range []func() error{w.configure, w.pay} {
+		for _, do := range []func() error{w.tellChain, w.pay} {
 			if err := do(); err != nil {
 				return err
 			}
@@ -193,10 +193,10 @@ func (w *bridgeWorld) step() error {
 	case 10:
 		return w.pay()
 	case 11:
-		if w.r.IntN(3) == 0 {
+		if w.installed == nil {
 			return w.configure()
 		}
-		return w.vote()
+		return w.tellChain()
 	}
 	return nil
 }
@@ -207,18 +207,16 @@ func (w *bridgeWorld) send(by evmWallet, what string, valid bool, accepted func(
 		message = map[string]any{"type": "transfer", "to": t.To, "asset": t.Asset, "amount": t.Amount}
 	}
 	before := w.bridge().Events
-	w.previous = w.s
-	version := w.s.KeysVersion()
 	if refused := w.try(by, message); (refused == "") != valid {
 		return fmt.Errorf("%s: refused with %q, valid in the model: %v", what, refused, valid)
 	} else if valid {
 		accepted()
 	}
-	if w.s.KeysVersion() != version {
-		if err := w.rotated(); err != nil {
-			return err
-		}
-	}
+	return w.judge(before)
+}
+
+// judge applies the events after before to the model, and compares the chain with it.
+func (w *bridgeWorld) judge(before uint64) error {
 	for id := before + 1; id <= w.bridge().Events; id++ {
 		if err := w.executed(id); err != nil {
 			return err
@@ -342,7 +340,7 @@ func (w *bridgeWorld) sign(a evmWallet) error {
 // pay sends all signed calls that are ready, if the contract has the newest keys. One of four receivers refuses.
 func (w *bridgeWorld) pay() error {
 	list, err := w.s.Withdrawals("eth", 0, 100)
-	if err != nil || w.contract.version != w.s.KeysVersion() {
+	if err != nil || w.installed != nil {
 		return err
 	}
 	processor := w.keys[w.s.params.bridgeProcessor]
@@ -359,75 +357,44 @@ func (w *bridgeWorld) pay() error {
 	return nil
 }
 
-// vote has a bridge signer vote for one of few sets of keys.
-func (w *bridgeWorld) vote() error {
-	p := w.s.params
-	by := w.keys[pick(w.r, slices.Concat([]chain.PublicKey{p.bridgeProcessor}, p.listeners.PublicKeys,
-		p.approvers.PublicKeys))]
-	version := w.s.KeysVersion() + 1
+// configure has random bridge signers sign one of few sets of keys. The contract installs them if two groups have
+// signed. Otherwise the chain must refuse them, too.
+func (w *bridgeWorld) configure() error {
+	version := w.contract.version + 1
 	shift := int(version)%3 + w.r.IntN(2)
-	processor, listeners, approvers := newEVMWallet(byte(10+shift)), signerSet(3, newEVMWallets(20+shift, 5)...),
-		signerSet(2, newEVMWallets(30+shift, 3)...)
-	m := w.rotation(by, version, processor, listeners, approvers)
-	wish := fmt.Sprint(version, shift)
-	return w.send(by, "B5: rotate", !slices.Contains(w.wishes[by.pub], wish), func() {
-		w.wishes[by.pub] = append(w.wishes[by.pub], wish)
-	}, m)
-}
-
-// rotated judges new keys of the chain.
-func (w *bridgeWorld) rotated() error {
-	sets := w.s.params
-	wish := fmt.Sprint(sets.bridgeVersion, slices.IndexFunc(newEVMWallets(10, 5), func(k evmWallet) bool {
-		return k.pub == sets.bridgeProcessor
-	}))
-	agree := 0
-	for _, g := range w.previous.params.groups() {
-		n := 0
-		for _, k := range g.PublicKeys {
-			if slices.Contains(w.wishes[k], wish) {
-				n++
-			}
+	m := w.rotation(version, newEVMWallet(byte(10+shift)), signerSet(3, newEVMWallets(20+shift, 5)...),
+		signerSet(2, newEVMWallets(30+shift, 3)...))
+	var by []evmWallet
+	groups := 0
+	for _, g := range w.s.params.groups() {
+		n := w.r.IntN(len(g.PublicKeys) + 1)
+		for _, k := range g.PublicKeys[:n] {
+			by = append(by, w.keys[k])
 		}
 		if n >= g.Quorum {
-			agree++
-		}
-	}
-	if agree < 2 {
-		return fmt.Errorf("B5: %d of three groups have replaced the keys", agree)
-	}
-	return nil
-}
-
-// configure sends the contract its next sets.
-func (w *bridgeWorld) configure() error {
-	b := w.bridge()
-	if b.Version != w.contract.version {
-		return nil // the chain does not know the newest event yet
-	}
-	order, err := w.s.ConfigureCall(b)
-	if err != nil || order == nil {
-		return err
-	}
-	by := signers(b.domain("test").Configure(order.Version, order.Sets.Hash()), order.Signatures)
-	old := w.contract.sets
-	all := slices.Concat([]ethsig.Address{old.Processor}, old.Listeners, old.Approvers)
-	groups := 0
-	for _, g := range []struct {
-		set    []ethsig.Address
-		quorum int
-	}{{[]ethsig.Address{old.Processor}, 1}, {old.Listeners, old.ListenerQuorum}, {old.Approvers, old.ApproverQuorum}} {
-		if len(slices.DeleteFunc(slices.Clone(by), func(a ethsig.Address) bool {
-			return !slices.Contains(g.set, a)
-		})) >= g.quorum {
 			groups++
 		}
 	}
-	if order.Version != w.contract.version+1 || !ascends(by, all) || groups < 2 {
-		return fmt.Errorf("B5: the contract refuses version %d, which %d groups have signed", order.Version, groups)
+	if groups >= 2 {
+		w.contract.configure(m.Sets(0))
+		w.installed = signed(m, by...)
+	} else if w.rotate(m, by...) == "" {
+		return fmt.Errorf("B5: %d of three groups have replaced the keys", groups)
 	}
-	w.contract.configure(order.Sets)
 	return nil
+}
+
+// tellChain sends the chain the keys that the contract has installed.
+func (w *bridgeWorld) tellChain() error {
+	if w.installed == nil {
+		return nil
+	}
+	before := w.bridge().Events
+	if refused := w.execute(w.byProcessor(w.installed)); refused != "" {
+		return fmt.Errorf("B17: the chain refuses the contract's keys: %s", refused)
+	}
+	w.installed = nil
+	return w.judge(before)
 }
 
 // compare checks the state against the model and the contract.
@@ -484,7 +451,7 @@ func (w *bridgeWorld) backed(b *Bridge, open map[string]uint64) error {
 	if err != nil {
 		return err
 	}
-	for _, a := range b.Assets {
+	for i, a := range b.Assets {
 		total, err := w.s.Supply(a.Asset)
 		if err != nil {
 			return err
@@ -495,12 +462,15 @@ func (w *bridgeWorld) backed(b *Bridge, open map[string]uint64) error {
 			return fmt.Errorf("B1: %s: all accounts hold %d, the supply is %d, %d are open, and the contract held %d",
 				a.Asset, accounts[a.Asset], supply, open[a.Asset], held)
 		}
+		if f := b.Funds[i]; f.Held != chain.NewAmount(held) || f.Open != chain.NewAmount(open[a.Asset]) {
+			return fmt.Errorf("B1: %s: the chain has the sums %+v", a.Asset, f)
+		}
 	}
 	return nil
 }
 
 // TestRandomBridge lets users, listeners (some of which lie), approvers, submitters and changes of keys run in random
-// signed call. At every height the chain, a naive model and the contract agree.
+// order. At every height the chain, a naive model and the contract agree.
 func TestRandomBridge(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
@@ -514,7 +484,7 @@ func TestRandomBridge(t *testing.T) {
 		for _, end := range w.ended {
 			ends[end]++
 		}
-		rotations += w.s.KeysVersion() - 1
+		rotations += w.bridge().KeysVersion - 1
 	}
 	if ends["bridge.paid"] < 10 || ends["bridge.returned"] < 3 || rotations < 3 {
 		t.Errorf("withdrawals ended with %v, %d rotations: the test tests too little", ends, rotations)

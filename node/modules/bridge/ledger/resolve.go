@@ -1,7 +1,10 @@
 package ledger
 
 import (
+	"bytes"
+	"cmp"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,41 +15,32 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-const (
-	resolveType = "resolve"
-
-	// MaxUndoneEvents is how many events one [ResolveMessage] can undo.
-	MaxUndoneEvents = 4096
-	// MaxListed bounds each of its lists.
-	MaxListed = maxBridgeItems
-)
-
-// ResolveMessage is a vote to end the stop of a bridge. It takes effect when all three groups have sent the same
-// message (PROTOCOL B21).
+// ResolveMessage is a vote to go on from an earlier history, and to burn a list. It replaces the sender's earlier vote,
+// and takes effect when all three groups have sent the same message (PROTOCOL B19).
 type ResolveMessage struct {
 	Bridge string `json:"bridge"`
 	// Resolutions is the number of earlier ones.
 	Resolutions uint64 `json:"resolutions"`
-	// Events is the newest event that the voter has examined, and History the chain's hash up to it. Unordered payments
-	// up to this event no longer stop the bridge.
-	Events  uint64     `json:"events"`
-	History block.Hash `json:"history"`
-	// Keep is the newest of these events that stays. The others are undone, and their credits become missing.
-	Keep uint64 `json:"keep"`
-	// Void has open withdrawals that are to return to their accounts, where a later vote can take them.
-	Void []uint64 `json:"void,omitempty"`
-	// Take is burnt in this order, until nothing is missing.
-	Take []Holding `json:"take,omitempty"`
-	// LossAccount is the account whose deposits cover the rest, until the next resolution. Zero means none.
-	LossAccount chain.PublicKey `json:"loss_account,omitzero"`
+	// From is the first event that the listeners must attest again, and History the hash of all events before it. The
+	// credits of the dropped events stay in their accounts. With zero, no event is dropped.
+	From    uint64     `json:"from,omitempty"`
+	History block.Hash `json:"history,omitzero"`
+	// Burn is burnt in this order, as far as there is a shortfall. It has at most 256 elements.
+	Burn []Burn `json:"burn,omitempty"`
+}
+
+// Burn is an amount in an account, or else in an open withdrawal.
+type Burn struct {
+	Account    chain.PublicKey `json:"account,omitzero"`
+	Withdrawal uint64          `json:"withdrawal,omitempty"`
+	Asset      string          `json:"asset"`
+	Amount     chain.Amount    `json:"amount"`
 }
 
 // resolvedFields has the fields of [EventResolved].
 type resolvedFields struct {
-	Bridge      string          `json:"bridge"`
-	Keep        uint64          `json:"keep"`
-	Undone      uint64          `json:"undone"`
-	LossAccount chain.PublicKey `json:"loss_account"`
+	Bridge string `json:"bridge"`
+	From   uint64 `json:"from"`
 }
 
 // MarshalJSON returns the message.
@@ -57,196 +51,198 @@ func (m ResolveMessage) MarshalJSON() ([]byte, error) {
 
 func decodeResolve(f *chain.Fields) (chain.ModuleMessage, error) {
 	m, err := chain.ReadFields[ResolveMessage](f)
-	if n := max(len(m.Void), len(m.Take)); err == nil && n > MaxListed {
-		err = fmt.Errorf("a list has %d entries, at most %d", n, MaxListed)
+	if err != nil {
+		return nil, err
 	}
-	return &m, err
+	if len(m.Burn) > maxBridgeItems {
+		return nil, fmt.Errorf("burn has %d entries, at most %d", len(m.Burn), maxBridgeItems)
+	}
+	for i, x := range m.Burn {
+		if (x.Account == chain.PublicKey{}) == (x.Withdrawal == 0) {
+			return nil, fmt.Errorf("burn[%d]: want either an account or a withdrawal", i)
+		}
+	}
+	return &m, nil
 }
 
-// Execute records a vote, and resolves the divergence when all groups agree.
+// Execute records a vote, and applies it when all groups agree.
 func (m *ResolveMessage) Execute(h chain.Host) error {
 	ex := &execution{Host: h}
 	now, b, err := ex.bridge(m.Bridge)
 	if err != nil {
 		return err
 	}
-	if now.groupOf(ex.sender()) < 0 {
-		return errors.New("not a bridge signer")
-	}
-	p, err := ex.bridgeProgress(b)
+	p, err := ex.progress(b)
 	if err != nil {
 		return err
 	}
-	t, err := ex.divergence(b)
-	if err != nil {
-		return err
+	if m.Resolutions != p.Resolutions {
+		return fmt.Errorf("the chain has executed %d resolutions, not %d", p.Resolutions, m.Resolutions)
 	}
-	if err := m.check(ex, p, t); err != nil {
-		return err
+	newest := p.Events
+	if m.From > 0 { // only in memory, until all groups agree
+		if err := ex.dropEvents(m, p); err != nil {
+			return err
+		}
 	}
-	voter, _ := ex.sender().EVMAddress()
-	voters, err := t.vote(voter, m, now)
+	voters, err := ex.voteToResolve(m, now)
 	if err != nil {
 		return err
 	}
 	agree := now.agreeing(voters)
 	if agree < 3 {
-		return ex.setDivergence(b, t)
+		return nil
 	}
-	if err := m.apply(ex, b, p, t); err != nil {
-		return err
+	ex.Emit(EventResolved, resolvedFields{m.Bridge, m.From})
+	for event := p.Events + 1; event <= newest; event++ {
+		if err := ex.reopen(b, p, event); err != nil {
+			return err
+		}
 	}
-	sets := b.sets(now.bridgeProcessor, &now.listeners, &now.approvers)
-	t.Unconfirmed = sets.Hash()
-	t.UnconfirmedVersion = now.bridgeVersion
-	t.confirm(p)
-	return ex.setDivergence(b, t)
+	for i, x := range m.Burn {
+		if err := ex.burn(b, p, x); err != nil {
+			return fmt.Errorf("burn[%d]: %w", i, err)
+		}
+	}
+	sets := now.sets(b)
+	p.Resolutions++
+	p.Unconfirmed = sets.Hash()
+	p.UnconfirmedVersion = p.KeysVersion
+	p.confirm()
+	// Pending votes may continue a wrong history. Honest listeners send theirs again.
+	return errors.Join(ex.deleteAll(bridgeKey(b.Name+bridgeEvents)), ex.deleteAll(bridgeKey(b.Name+bridgeResolveVotes)),
+		ex.setProgress(b, p))
 }
 
-// confirm ends [Divergence.Unconfirmed] if the contract has these keys after its newest executed event. An earlier
+// confirm ends [Progress.Unconfirmed] if the contract has these keys after the newest executed event. An earlier
 // version does not count: a resolution can return to the time of keys that have been replaced since.
-func (t *Divergence) confirm(p *bridgeProgress) {
-	if t.Unconfirmed == p.sets && p.version >= t.UnconfirmedVersion {
-		t.Unconfirmed = block.Hash{}
-		t.UnconfirmedVersion = 0
+func (p *Progress) confirm() {
+	if p.Unconfirmed == p.Sets && p.Version >= p.UnconfirmedVersion {
+		p.Unconfirmed = [32]byte{}
+		p.UnconfirmedVersion = 0
 	}
 }
 
-// confirmResolution applies new sets of the contract to [Divergence.Unconfirmed].
-func (ex *execution) confirmResolution(b *Config, p *bridgeProgress) error {
-	t, err := ex.divergence(b)
-	if err != nil || t.Resolutions == 0 {
-		return err
+// dropEvents returns the fields of p that describe the contract to their values before the event m.From.
+func (ex *execution) dropEvents(m *ResolveMessage, p *Progress) error {
+	if m.From > p.Events {
+		return fmt.Errorf("the chain has not executed event %d", m.From)
 	}
-	t.confirm(p)
-	return ex.setDivergence(b, t)
-}
-
-// vote sets the vote of a key in place of its earlier one, and drops those of keys that have left. It returns the keys
-// that have voted for m.
-func (t *Divergence) vote(voter ethsig.Address, m *ResolveMessage, now *params) ([]ethsig.Address, error) {
-	text, err := json.Marshal(m)
-	invariant(err == nil, "encode %s: %v", resolveType, err)
-	own := ResolveVote{voter, sha256.Sum256(text)}
-	if slices.Contains(t.Votes, own) {
-		return nil, errNothingNew
+	kept, err := progressAfter(ex.Get, m.Bridge, m.From-1)
+	if err != nil {
+		return ex.Fail(err)
 	}
-	t.Votes = append(slices.DeleteFunc(t.Votes, func(v ResolveVote) bool {
-		return v.Voter == voter || now.groupOf(chain.EVMAccount(v.Voter)) < 0
-	}), own)
-	var voters []ethsig.Address
-	for _, v := range t.Votes {
-		if v.For == own.For {
-			voters = append(voters, v.Voter)
+	if kept.History != m.History {
+		return fmt.Errorf("the chain has another history before event %d", m.From)
+	}
+	p.Events = kept.Events
+	p.At = kept.At
+	p.History = kept.History
+	p.Version = kept.Version
+	p.Sets = kept.Sets
+	for i := range p.Funds {
+		p.Funds[i].Held = chain.Amount{} // of an asset that was added later
+		if i < len(kept.Funds) {
+			p.Funds[i].Held = kept.Funds[i].Held
 		}
-	}
-	return voters, nil
-}
-
-// check rejects a vote that is not about the present state. A vote that undoes nothing stays valid after further
-// events: otherwise anybody could prevent it with deposits.
-func (m *ResolveMessage) check(ex *execution, p *bridgeProgress, t *Divergence) error {
-	var history block.Hash
-	if m.Events > 0 && m.Events <= p.events {
-		r, err := readBridgeRecord(ex.Get, m.Bridge, m.Events)
-		if err != nil {
-			return ex.Fail(err)
-		}
-		history = r.History()
-	}
-	undoes := m.Keep < m.Events
-	switch {
-	case m.Resolutions != t.Resolutions, m.History != history, m.Events > p.events, undoes && m.Events < p.events:
-		return errors.New("the bridge has changed since it was examined")
-	case m.Keep > m.Events || m.Events-m.Keep > MaxUndoneEvents:
-		return fmt.Errorf("keep is not among the newest %d events", MaxUndoneEvents)
-	case !undoes && !t.unresolved():
-		return errors.New("nothing to resolve")
 	}
 	return nil
 }
 
-func (m *ResolveMessage) apply(ex *execution, b *Config, p *bridgeProgress, t *Divergence) error {
-	t.Resolutions++
-	t.Votes = nil
-	t.LossAccount = m.LossAccount
-	if len(t.Unordered) < MaxListed || t.Unordered[1] <= m.Events { // otherwise the vote ends in the gap of a full list
-		t.Unordered = slices.DeleteFunc(t.Unordered, func(id uint64) bool { return id <= m.Events })
-	}
-	ex.Emit(EventResolved, resolvedFields{m.Bridge, m.Keep, m.Events - m.Keep, m.LossAccount})
-	// Pending votes may continue a wrong history. Honest listeners send theirs again.
-	if err := ex.deleteAll(bridgeKey(b.Name + bridgeEvents)); err != nil {
-		return err
-	}
-	for range m.Events - m.Keep {
-		if err := ex.undo(b, p, t); err != nil {
-			return err
-		}
-	}
-	for _, id := range m.Void {
-		if err := ex.void(b, id); err != nil {
-			return err
-		}
-	}
-	for _, h := range m.Take {
-		if b.asset(h.Asset) == nil {
-			return errors.New("take: asset is not of this bridge")
-		}
-		if err := ex.cover(t, h); err != nil {
-			return fmt.Errorf("take from %s: %w", h.Account, err)
-		}
-	}
-	return ex.Set(bridgeKey(b.Name), p.encode())
-}
-
-// undo returns the bridge to the state before its newest event. A credit stays in its account, and becomes missing.
-func (ex *execution) undo(b *Config, p *bridgeProgress, t *Divergence) error {
-	r, err := readBridgeRecord(ex.Get, b.Name, p.events)
-	if err != nil {
-		return ex.Fail(err)
-	}
-	e := &r.Event
-	t.BookUndone(b, r)
-	w := r.Withdrawal(b)
-	if w != nil {
-		payer := chain.EVMAccount(e.Payer)
-		if r.feeForwarded && ex.Transfer(chain.EventFee, payer, b.FeeAccount, w.Asset, w.Fee) != nil {
-			w.Fee = chain.Amount{} // the payer has spent it, and the fee account does not pay twice
-		}
-		r.removed = w.encode()
-		if err := ex.Set(bridgeItemKey(b.Name, bridgeEnds, w.ID), nil); err != nil {
-			return err
-		}
-		ex.Emit(EventReopened, w.eventFields(b))
-	}
-	if r.removed != nil {
-		err = ex.restore(e.removedKey(b.Name), r.removed)
-	}
-	r.before.nextWithdrawal = p.nextWithdrawal
-	*p = r.before
-	return errors.Join(err, ex.Set(RecordKey(b.Name, e.ID), nil))
-}
-
-// restore sets an entry that an undone event has removed, unless there is a newer one: two groups may have replaced a
-// signed call for new keys by the signed call that takes them back.
-func (ex *execution) restore(key, value []byte) error {
-	if _, newer, err := ex.Get(key); newer || err != nil {
-		return err
-	}
-	return ex.Set(key, value)
-}
-
-// void revokes a withdrawal, unless it has ended. Its fee stays in the fee account, where a vote can take it.
-func (ex *execution) void(b *Config, id uint64) error {
-	w, err := b.withdrawal(ex.Get, id)
-	if err != nil {
-		return ex.Fail(err)
-	}
-	if w == nil || w.Void {
-		return nil
-	}
-	w.Void = true
+// keepPaid keeps a paid withdrawal under the id of its event, for [execution.reopen].
+func (ex *execution) keepPaid(b *Config, e *Event, w *Withdrawal) error {
 	w.Approvals = nil
-	w.Fee = chain.Amount{}
+	w.Fee = chain.Amount{} // the fee account pays it only once
+	value := append(binary.BigEndian.AppendUint64(nil, w.ID), w.encode()...)
+	return ex.Set(bridgeItemKey(b.Name, bridgePaid, e.ID), value)
+}
+
+// reopen opens the withdrawal that a dropped event has paid, if there is one. Otherwise lying listeners could report
+// the payment of a user's withdrawal, and invent a deposit of the same amount without causing a shortfall.
+func (ex *execution) reopen(b *Config, p *Progress, event uint64) error {
+	key := bridgeItemKey(b.Name, bridgePaid, event)
+	value, paid, err := ex.Get(key)
+	if !paid {
+		return err
+	}
+	r := stateReader{data: value}
+	id := r.u64()
+	w, ok := b.decodeWithdrawal(id, r.data)
+	if !ok {
+		return ex.Fail(fmt.Errorf("%w: payment of event %d", chain.ErrBadState, event))
+	}
+	funds := p.funds(b, w.Token)
+	funds.Open = plus(funds.Open, w.Amount)
+	ex.Emit(EventReopened, w.eventFields(b))
+	return errors.Join(ex.Set(key, nil), ex.Set(bridgeItemKey(b.Name, bridgeEnds, id), nil), ex.setWithdrawal(b, w))
+}
+
+// voteToResolve stores the sender's vote, and returns the present members that have voted for the same message.
+func (ex *execution) voteToResolve(m *ResolveMessage, now *params) (voters []ethsig.Address, err error) {
+	text, err := json.Marshal(m)
+	invariant(err == nil, "encode %s: %v", resolveType, err)
+	hash := sha256.Sum256(text)
+	vote := append([]byte{bridgeLayout}, hash[:]...)
+	key := func(k chain.PublicKey) []byte { return append(bridgeKey(m.Bridge+bridgeResolveVotes), k[:]...) }
+	var members []chain.PublicKey
+	for _, group := range now.groups() {
+		members = append(members, group.PublicKeys...)
+	}
+	if !slices.Contains(members, ex.sender()) {
+		return nil, errors.New("not a bridge signer")
+	}
+	for _, k := range members {
+		earlier, _, err := ex.Get(key(k))
+		switch same := bytes.Equal(earlier, vote); {
+		case err != nil:
+			return nil, err
+		case same && k == ex.sender():
+			return nil, errNothingNew
+		case same || k == ex.sender():
+			address, _ := k.EVMAddress()
+			voters = append(voters, address)
+		}
+	}
+	return voters, ex.Set(key(ex.sender()), vote)
+}
+
+// burn burns an entry of a list, but no more than the shortfall of its asset (PROTOCOL B20).
+func (ex *execution) burn(b *Config, p *Progress, x Burn) error {
+	asset := b.asset(x.Asset)
+	if asset == nil {
+		return errors.New("asset is not of this bridge")
+	}
+	supply, _, err := ex.Supply(x.Asset)
+	if err != nil {
+		return err
+	}
+	funds := p.funds(b, asset.Token)
+	if shortfall := funds.shortfall(supply); shortfall.Cmp(x.Amount) < 0 {
+		x.Amount = shortfall
+	}
+	switch {
+	case x.Amount.IsZero():
+		return nil
+	case x.Withdrawal == 0:
+		return ex.Burn(x.Account, x.Asset, x.Amount)
+	}
+	w, err := b.withdrawal(ex.Get, x.Withdrawal)
+	if err != nil {
+		return ex.Fail(err)
+	}
+	if w == nil || w.Asset != x.Asset || w.Amount.Cmp(x.Amount) < 0 {
+		return errors.New("no open withdrawal has this amount")
+	}
+	// The withdrawal stays open, also with nothing left: only the contract can use up its number.
+	w.Amount = minus(w.Amount, x.Amount)
+	w.Approvals = nil
+	funds.Open = minus(funds.Open, x.Amount)
+	ex.Emit(EventReduced, w.eventFields(b))
 	return ex.setWithdrawal(b, w)
+}
+
+// deleteAll deletes the entries whose keys have a prefix.
+func (ex *execution) deleteAll(prefix []byte) error {
+	err := ex.Walk(prefix, func(key string, _ []byte) bool { return ex.Set([]byte(key), nil) == nil })
+	return cmp.Or(err, ex.Err())
 }

@@ -1,105 +1,216 @@
 package ledger
 
 import (
-	"bytes"
-	"encoding/binary"
-	"encoding/json"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// rotation is a vote in the state: the new keys, and the voter's signature for each bridge.
-type rotation struct {
-	keys       []byte // see encodeKeys
-	signatures []byte
+// RotateMessage gives the chain the keys and the settings that the contracts have installed (PROTOCOL B17). It takes
+// effect at once: the delay is that of the contracts.
+type RotateMessage struct {
+	// Processor, Listeners and Approvers are the keys of the three groups.
+	Processor chain.PublicKey `json:"processor"`
+	Listeners chain.SignerSet `json:"listeners"`
+	Approvers chain.SignerSet `json:"approvers"`
+	// Bridges has all bridges: the present ones in their order, and then new ones.
+	Bridges []Config `json:"bridges"`
+	// Calls has one element for each of Bridges.
+	Calls []RotateCall `json:"calls"`
 }
 
-func (m *RotateMessage) encodeKeys() []byte {
-	buf := slices.Clone(m.Processor[:])
-	for _, s := range []*chain.SignerSet{&m.Listeners, &m.Approvers} {
-		set := s.Encode()
-		buf = append(binary.BigEndian.AppendUint32(buf, uint32(len(set))), set...)
-	}
-	if m.Change != nil {
-		text, err := codec.CompactJSON(m.Change)
-		invariant(err == nil, "encode a change of the bridges: %v", err)
-		buf = append(buf, text...)
-	}
-	return buf
+// RotateCall has the parts of a [SignedConfigureCall] that do not follow from the rest of a [RotateMessage].
+type RotateCall struct {
+	// Version is that of the new sets in the contract. A new bridge has its first sets, so its version is 1.
+	Version uint64 `json:"version"`
+	// Signatures are those of [RotateMessage.Digest], by two of the three present groups.
+	Signatures []block.Signature `json:"signatures,omitempty"`
 }
 
-func (r *rotation) encode() []byte {
-	buf := binary.BigEndian.AppendUint32([]byte{bridgeLayout}, uint32(len(r.keys)))
-	return append(append(buf, r.keys...), r.signatures...)
+// MarshalJSON returns the message.
+func (m RotateMessage) MarshalJSON() ([]byte, error) {
+	type fields RotateMessage
+	return marshalMessage(rotateType, fields(m))
 }
 
-// decodeRotation decodes the output of encode. It does not look into the keys.
-func decodeRotation(data []byte) (rotation, bool) {
-	if len(data) < 5 || data[0] != bridgeLayout {
-		return rotation{}, false
+func decodeRotate(f *chain.Fields) (chain.ModuleMessage, error) {
+	m := &RotateMessage{}
+	f.Text("processor", &m.Processor)
+	listeners := f.Object("listeners")
+	approvers := f.Object("approvers")
+	calls := f.Objects("calls")
+	var err error
+	m.Bridges, err = readBridges(f)
+	if err = cmp.Or(err, f.Err()); err == nil {
+		m.Listeners, err = chain.ReadSignerSet(listeners)
 	}
-	n := binary.BigEndian.Uint32(data[1:])
-	data = data[5:]
-	if uint64(n) > uint64(len(data)) || (len(data)-int(n))%ethsig.SignatureBytes != 0 {
-		return rotation{}, false
+	if err == nil {
+		m.Approvers, err = chain.ReadSignerSet(approvers)
 	}
-	return rotation{data[:n], data[n:]}, true
+	for i := 0; i < len(calls) && err == nil; i++ {
+		var call RotateCall
+		call, err = chain.ReadFields[RotateCall](calls[i])
+		m.Calls = append(m.Calls, call)
+	}
+	return m, err
 }
 
-// decodeKeys decodes the output of encodeKeys.
-func decodeKeys(data []byte) (*RotateMessage, bool) {
-	r := stateReader{data: data}
-	m := &RotateMessage{Processor: chain.PublicKey(r.take(len(chain.PublicKey{})))}
-	for _, s := range []*chain.SignerSet{&m.Listeners, &m.Approvers} {
-		n := binary.BigEndian.Uint32(r.take(4))
-		if uint64(n) > uint64(len(r.data)) {
-			return nil, false
+// Sets returns the sets for the contract of bridge i.
+func (m *RotateMessage) Sets(i int) Sets {
+	return m.Bridges[i].sets(m.Processor, &m.Listeners, &m.Approvers)
+}
+
+// Digest returns the EIP-712 digest that the groups sign for bridge i, on the chain with this id.
+func (m *RotateMessage) Digest(chainID string, i int) [32]byte {
+	sets := m.Sets(i)
+	return m.Bridges[i].Domain(chainID).Configure(m.Calls[i].Version, sets.Hash())
+}
+
+// Check returns why a chain with these bridges rejects the keys or the settings (PROTOCOL B21).
+func (m *RotateMessage) Check(before []Config) error {
+	if p := cmp.Or(m.Listeners.Problem(), m.Approvers.Problem()); p != "" {
+		return errors.New(p)
+	}
+	if len(m.Calls) != len(m.Bridges) {
+		return fmt.Errorf("%d calls for %d bridges", len(m.Calls), len(m.Bridges))
+	}
+	for i := range before {
+		if i >= len(m.Bridges) || !m.Bridges[i].continues(&before[i]) {
+			return fmt.Errorf("bridge %s must keep its place, its contract, its fee account and its assets",
+				before[i].Name)
 		}
-		var ok bool
-		if *s, ok = chain.DecodeSignerSet(r.take(int(n))); !ok {
-			return nil, false
+	}
+	after := &chain.Genesis{
+		Processor: chain.Processor{Bridge: m.Processor}, Listeners: m.Listeners, Approvers: m.Approvers,
+	}
+	var problems []string
+	validateBridges(after, m.Bridges, func(format string, args ...any) {
+		problems = append(problems, fmt.Sprintf(format, args...))
+	})
+	if len(problems) > 0 {
+		return errors.New(strings.Join(problems, "; "))
+	}
+	return nil
+}
+
+// continues reports whether b has all that the state of an earlier bridge refers to.
+func (b *Config) continues(old *Config) bool {
+	sameContract := b.Name == old.Name && b.ChainID == old.ChainID && b.Contract == old.Contract && b.Start == old.Start
+	sameAsset := func(x, y Asset) bool { return x.Asset == y.Asset && x.Token == y.Token }
+	kept := b.Assets[:min(len(b.Assets), len(old.Assets))]
+	return sameContract && b.FeeAccount == old.FeeAccount && slices.EqualFunc(kept, old.Assets, sameAsset)
+}
+
+// rotatedFields has the fields of [EventRotated].
+type rotatedFields struct {
+	Bridge  string `json:"bridge"`
+	Version uint64 `json:"version"`
+}
+
+// Execute replaces the keys and the settings. The chain cannot see whether a contract has installed them, because the
+// listeners may be the group that is replaced. So the sender must be the key that signs blocks: its owner checks that.
+// Otherwise stolen keys of two groups could take over the chain at once.
+func (m *RotateMessage) Execute(h chain.Host) error {
+	ex := &execution{Host: h}
+	old, err := ex.params()
+	if err != nil {
+		return err
+	}
+	if ex.sender() != old.processor {
+		return errors.New("not signed by the processor's key")
+	}
+	if err := m.Check(old.bridges); err != nil {
+		return fmt.Errorf("bad keys or settings: %w", err)
+	}
+	for i := range m.Bridges {
+		if err := ex.rotateBridge(m, i, old); err != nil {
+			return fmt.Errorf("bridge %s: %w", m.Bridges[i].Name, err)
 		}
 	}
-	if len(r.data) > 0 && json.Unmarshal(r.data, &m.Change) != nil {
-		return nil, false
+	if err := errors.Join(
+		ex.SetParam(keyBridges, Module(m.Bridges).encode()),
+		ex.SetParam(keyBridgeProcessor, encodeBridgeProcessor(m.Processor)),
+		ex.SetSigners(&m.Listeners, &m.Approvers),
+	); err != nil {
+		return err
 	}
-	return m, !r.bad && bytes.Equal(m.encodeKeys(), data)
+	now, err := ex.params()
+	if err != nil {
+		return err
+	}
+	for i := range now.bridges { // events may have waited for these sets, or have a quorum of the new listeners
+		if err := ex.executeBridgeEvents(&now.bridges[i], now); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// maxRotateVotes is how many different keys a bridge signer can vote for, until one of them takes effect. A vote for
-// the present keys is possible besides.
-const maxRotateVotes = 8
-
-// rotateKey returns the key of a bridge signer's vote n, from 0 on.
-func rotateKey(voter chain.PublicKey, n int) []byte {
-	return append(append([]byte(keyRotatePrefix), voter[:]...), byte(n))
-}
-
-// rotateVotes returns the votes of a bridge signer for new keys, from the first one on.
-func rotateVotes(get func(key []byte) ([]byte, bool, error), voter chain.PublicKey) (votes []rotation, err error) {
-	for n := range maxRotateVotes + 1 {
-		data, ok, err := get(rotateKey(voter, n))
+// rotateBridge checks the signed call for bridge i, and prepares the bridge's state for the new settings.
+func (ex *execution) rotateBridge(m *RotateMessage, i int, old *params) error {
+	b := &m.Bridges[i]
+	call := &m.Calls[i]
+	p := newProgress(0)
+	if i < len(old.bridges) {
+		var err error
+		if p, err = ex.progress(b); err != nil {
+			return err
+		}
+		if call.Version <= p.KeysVersion {
+			return fmt.Errorf("the chain has version %d of the keys already", p.KeysVersion)
+		}
+	}
+	if old.agreeing(ex.signers(m.Digest(old.chainID, i), call.Signatures)) < 2 {
+		return errors.New("fewer than two groups have signed")
+	}
+	for _, a := range b.Assets[len(p.Funds):] {
+		_, exists, err := ex.Supply(a.Asset)
 		if err != nil {
-			return nil, fmt.Errorf("read votes for new keys: %w", err)
+			return err
 		}
-		if !ok {
-			break
+		if exists { // the contract would not hold what the accounts have of it
+			return fmt.Errorf("asset %s exists", a.Asset)
 		}
-		vote, valid := decodeRotation(data)
-		if !valid {
-			return nil, fmt.Errorf("%w: vote for new keys", chain.ErrBadState)
+		p.Funds = append(p.Funds, Funds{})
+		if err := ex.Set([]byte(keyAddedPrefix+a.Asset), []byte{bridgeLayout}); err != nil {
+			return err
 		}
-		votes = append(votes, vote)
 	}
-	return votes, nil
+	p.KeysVersion = call.Version
+	ex.Emit(EventRotated, rotatedFields{b.Name, call.Version})
+	return ex.setProgress(b, p)
 }
 
-// groups returns the three groups that decide about keys.
+// added reports whether a rotation has added an asset, or the store has failed. The App has the parameters of the
+// block before, so without this mark it could create the asset in the block of the rotation.
+func (ex *execution) added(asset string) bool {
+	if !codec.ValidName(asset) {
+		return false
+	}
+	_, ok, err := ex.Get([]byte(keyAddedPrefix + asset))
+	return ok || err != nil
+}
+
+// signers returns the different addresses that have signed a digest. Further signatures than keys can exist are
+// ignored.
+func (ex *execution) signers(digest [32]byte, signatures []block.Signature) (signers []ethsig.Address) {
+	for _, s := range signatures[:min(len(signatures), 1+maxBridgeKeys)] {
+		ex.Charge(signatureAccesses)
+		if by, ok := ethsig.Recover(digest, s); ok && !slices.Contains(signers, by) {
+			signers = append(signers, by)
+		}
+	}
+	return signers
+}
+
+// groups returns the processor, the listeners and the approvers.
 func (p *params) groups() [3]*chain.SignerSet {
 	return [3]*chain.SignerSet{
 		{Quorum: 1, PublicKeys: []chain.PublicKey{p.bridgeProcessor}},
@@ -108,183 +219,26 @@ func (p *params) groups() [3]*chain.SignerSet {
 	}
 }
 
-// Execute records a vote for new keys, and replaces them when two of three groups agree (PROTOCOL B5). A vote for other
-// keys does not replace an earlier one: the contract accepts both signatures, so anybody could send it keys that the
-// chain does not have.
-func (m *RotateMessage) Execute(h chain.Host) error {
-	ex := &execution{Host: h}
-	now, err := ex.params()
-	if err != nil {
-		return err
-	}
-	sender := ex.sender()
-	if now.groupOf(sender) < 0 {
-		return errors.New("not a bridge signer")
-	}
-	if m.Version != now.bridgeVersion+1 {
-		return errors.New("version is not the next")
-	}
-	if problem := m.problem(now.bridges); problem != "" {
-		return fmt.Errorf("bad sets (as in genesis): %s", problem)
-	}
-	if err := ex.checkChange(m, now); err != nil {
-		return err
-	}
-	own := rotation{keys: m.encodeKeys()}
-	takesBack := bytes.Equal(own.keys, now.encodeKeys())
-	if err := ex.checkPendingKeys(own.keys, takesBack); err != nil {
-		return err
-	}
-	earlier, err := rotateVotes(ex.Get, sender)
-	switch {
-	case err != nil:
-		return ex.Fail(err)
-	case slices.ContainsFunc(earlier, func(v rotation) bool { return bytes.Equal(v.keys, own.keys) }):
-		return errNothingNew
-	case len(earlier) >= maxRotateVotes && !takesBack:
-		return fmt.Errorf("voted for %d other keys already", maxRotateVotes)
-	}
-	address, _ := sender.EVMAddress()
-	for i := range now.bridges {
-		b := &now.bridges[i]
-		ok := i < len(m.Signatures) && m.Signatures[i].Bridge == b.Name
-		if ok {
-			ex.Charge(signatureAccesses)
-			var by ethsig.Address
-			by, ok = ethsig.Recover(m.Digest(now.chainID, b), m.Signatures[i].Signature)
-			ok = ok && by == address
+// agreeing returns how many groups have a quorum among these different voters.
+func (p *params) agreeing(voters []ethsig.Address) (groups int) {
+	for _, set := range p.groups() {
+		if hasQuorum(set, voters) {
+			groups++
 		}
-		if !ok {
-			return fmt.Errorf("signature missing or wrong for bridge %s", b.Name)
-		}
-		own.signatures = append(own.signatures, m.Signatures[i].Signature[:]...)
 	}
-	if len(m.Signatures) > len(now.bridges) {
-		return noBridge(m.Signatures[len(now.bridges)].Bridge)
-	}
-	if err := ex.Set(rotateKey(sender, len(earlier)), own.encode()); err != nil {
-		return err
-	}
-	voters, agree, err := ex.rotateVoters(now.groups(), own.keys)
-	if err != nil || agree < 2 {
-		return err
-	}
-	if err := errors.Join(ex.storeConfigureCalls(m, now, voters), ex.reserveAssets(m)); err != nil {
-		return err
-	}
-	if now.bridges[0].Delay > 0 && !takesBack {
-		return ex.announceKeys(m, now.bridges[0].Delay)
-	}
-	return ex.rotate(m, now)
+	return groups
 }
 
-// problem returns why a genesis file would refuse the keys, "" if it would not.
-func (m *RotateMessage) problem(bridges []Config) string {
-	for _, s := range []*chain.SignerSet{&m.Listeners, &m.Approvers} {
-		if p := s.Problem(); p != "" {
-			return p
+// hasQuorum reports whether a quorum of the set is among these different addresses.
+func hasQuorum(s *chain.SignerSet, addresses []ethsig.Address) bool {
+	n := 0
+	for _, a := range addresses {
+		if hasAddress(s, a) {
+			n++
 		}
 	}
-	return bridgeKeysProblem(m.Processor, &m.Listeners, &m.Approvers, bridges)
+	return n >= s.Quorum
 }
-
-// rotateVote is a vote for the keys that are about to be used.
-type rotateVote struct {
-	voter      chain.PublicKey
-	signatures []byte // one for each bridge
-}
-
-// rotateVoters returns the votes for the given keys, sorted by voter, and how many groups agree.
-func (ex *execution) rotateVoters(groups [3]*chain.SignerSet, keys []byte) (votes []rotateVote, agree int, err error) {
-	for _, g := range groups {
-		before := len(votes)
-		for _, k := range g.PublicKeys {
-			all, err := rotateVotes(ex.Get, k)
-			if err != nil {
-				return nil, 0, ex.Fail(err)
-			}
-			for _, vote := range all {
-				if bytes.Equal(vote.keys, keys) {
-					votes = append(votes, rotateVote{k, vote.signatures})
-				}
-			}
-		}
-		if len(votes)-before >= g.Quorum {
-			agree++
-		}
-	}
-	slices.SortFunc(votes, func(a, b rotateVote) int { return a.voter.Compare(b.voter) })
-	return votes, agree, nil
-}
-
-// storeConfigureCalls stores a signed call for each contract. The state keeps it until the contract has the new sets.
-func (ex *execution) storeConfigureCalls(m *RotateMessage, old *params, votes []rotateVote) error {
-	for i := range old.bridges {
-		order := m.Call(&old.bridges[i])
-		for _, v := range votes {
-			order.Signatures = append(order.Signatures,
-				v.signatures[i*ethsig.SignatureBytes:][:ethsig.SignatureBytes]...)
-		}
-		text, err := codec.CompactJSON(order)
-		invariant(err == nil, "encode a signed call for new keys: %v", err)
-		if err := ex.Set(bridgeItemKey(old.bridges[i].Name, bridgeRotations, m.Version), text); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// rotatedFields has the fields of [EventRotated].
-type rotatedFields struct {
-	Version uint64 `json:"version"`
-}
-
-// rotate replaces the keys.
-func (ex *execution) rotate(m *RotateMessage, old *params) error {
-	if err := errors.Join(
-		ex.deleteAll([]byte(keyRotatePrefix)),
-		ex.Set([]byte(keyPendingKeys), nil),
-		ex.SetParam(keyBridgeProcessor, encodeBridgeProcessor(m.Processor, m.Version)),
-		ex.applyChange(m, old),
-		ex.SetSigners(&m.Listeners, &m.Approvers),
-	); err != nil {
-		return err
-	}
-	ex.Emit(EventRotated, rotatedFields{m.Version})
-	now, err := ex.params()
-	if err != nil {
-		return err
-	}
-	for i := range now.bridges { // events that had too few votes may have a quorum of the new listeners
-		if err := ex.recountDisputes(&now.bridges[i], now); err != nil {
-			return err
-		}
-		if err := ex.executeBridgeEvents(&now.bridges[i], now); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// KeysVersion returns the version of the keys of all bridges, 0 on a chain without bridges. Each rotation adds one.
-func (s *State) KeysVersion() uint64 { return s.params.bridgeVersion }
 
 // PaymentKey returns the account of the processor's key for bridges, zero on a chain without bridges.
 func (s *State) PaymentKey() chain.PublicKey { return s.params.bridgeProcessor }
-
-// ConfigureCall returns the signed call for the sets after those that the contract has, nil if the contract has the
-// newest sets.
-func (s *State) ConfigureCall(b *Bridge) (*SignedConfigureCall, error) {
-	data, ok, err := s.Map().Get(bridgeItemKey(b.Name, bridgeRotations, b.Version+1))
-	if err != nil {
-		return nil, fmt.Errorf("read new keys of bridge %s: %w", b.Name, err)
-	}
-	if !ok {
-		return nil, nil
-	}
-	var o SignedConfigureCall
-	if json.Unmarshal(data, &o) != nil {
-		return nil, fmt.Errorf("%w: new keys of bridge %s", chain.ErrBadState, b.Name)
-	}
-	return &o, nil
-}

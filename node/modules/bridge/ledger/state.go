@@ -15,17 +15,19 @@ import (
 // Keys of the state. FORMAT.md describes the values.
 const (
 	keyBridges         = "c/bridges"
-	keyBridgeProcessor = "c/bridge_processor" // the processor's key for the bridges, and the version of all their keys
-	keyRotatePrefix    = "c/rotate/"          // the votes to replace these keys
+	keyBridgeProcessor = "c/bridge_processor" // the processor's key for the bridges
+	keyAddedPrefix     = "b//asset/"          // no name of a bridge begins with a slash
 	bridgePrefix       = "b/"
 )
 
 // The keys of a bridge, behind its name. FORMAT.md describes the values.
 const (
-	bridgeEvents      = "/e/" // pending events
-	bridgeWithdrawals = "/w/" // open withdrawals
-	bridgeRotations   = "/c/" // sets that the contract does not have yet
-	bridgeUsed        = "/u/" // numbers that the contract has used without an open withdrawal
+	bridgeEvents       = "/e/" // pending events
+	bridgeWithdrawals  = "/w/" // open withdrawals
+	bridgeHistory      = "/h/" // the progress after each event
+	bridgePaid         = "/p/" // the withdrawal that an event has paid
+	bridgeResolveVotes = "/r/"
+	bridgeUsed         = "/u/" // numbers that the contract has used without an open withdrawal
 )
 
 func bridgeKey(name string) []byte { return []byte(bridgePrefix + name) }
@@ -34,46 +36,13 @@ func bridgeItemKey(name, kind string, id uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte(bridgePrefix+name+kind), id)
 }
 
-// bridgeProgress is the part of a bridge that changes.
-type bridgeProgress struct {
-	events, at     uint64
-	history        [32]byte
-	nextWithdrawal uint64
-	version        uint64
-	sets           [32]byte // the hash of that version
-}
-
 const (
-	bridgeLayout        = 1 // the version of all values here
-	bridgeProgressBytes = 1 + 8 + 8 + 32 + 8 + 8 + 32
-	withdrawalBytes     = 1 + 32 + 20 + 32 + 8 // without the asset, the amount and the approvals
-	voidBit             = 0x80                 // in the first byte of a withdrawal
-	approvalBytes       = ethsig.AddressBytes + ethsig.SignatureBytes
+	bridgeLayout    = 1                    // the version of all values here
+	withdrawalBytes = 1 + 32 + 20 + 32 + 8 // without the asset, the amount and the approvals
+	approvalBytes   = ethsig.AddressBytes + ethsig.SignatureBytes
 )
 
-func (p *bridgeProgress) encode() []byte {
-	buf := append(make([]byte, 0, bridgeProgressBytes), bridgeLayout)
-	buf = binary.BigEndian.AppendUint64(buf, p.events)
-	buf = binary.BigEndian.AppendUint64(buf, p.at)
-	buf = append(buf, p.history[:]...)
-	buf = binary.BigEndian.AppendUint64(buf, p.nextWithdrawal)
-	return append(binary.BigEndian.AppendUint64(buf, p.version), p.sets[:]...)
-}
-
-func decodeBridgeProgress(data []byte) (p bridgeProgress, ok bool) {
-	if len(data) != bridgeProgressBytes || data[0] != bridgeLayout {
-		return p, false
-	}
-	u64 := func(at int) uint64 { return binary.BigEndian.Uint64(data[at:]) }
-	return bridgeProgress{
-		events: u64(1), at: u64(9), history: [32]byte(data[17:]), nextWithdrawal: u64(49),
-		version: u64(57), sets: [32]byte(data[65:]),
-	}, true
-}
-
-func encodeBridgeProcessor(k chain.PublicKey, version uint64) []byte {
-	return binary.BigEndian.AppendUint64(append([]byte{bridgeLayout}, k[:]...), version)
-}
+func encodeBridgeProcessor(k chain.PublicKey) []byte { return append([]byte{bridgeLayout}, k[:]...) }
 
 // eventVariant is a version of a pending event, with the listeners that have voted for it.
 type eventVariant struct {
@@ -180,10 +149,17 @@ func (r *stateReader) take(n int) []byte {
 
 func (r *stateReader) u64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
 
+// amount reads the output of [chain.Amount.AppendShort].
+func (r *stateReader) amount() chain.Amount {
+	a, ok := chain.AmountFromBytes(r.take(int(r.take(1)[0])))
+	r.bad = r.bad || !ok
+	return a
+}
+
 // encode returns the stored form, without the id, which is in the key, and the token, which follows from the asset.
 func (w *Withdrawal) encode() []byte {
 	buf := make([]byte, 0, withdrawalBytes+1+len(w.Asset)+1+2*chain.AmountBytes+approvalBytes*len(w.Approvals))
-	buf = append(buf, bridgeLayout|boolByte(w.Void)*voidBit)
+	buf = append(buf, bridgeLayout)
 	buf = append(buf, w.Account[:]...)
 	buf = append(buf, w.To[:]...)
 	buf = append(buf, w.Tx[:]...)
@@ -199,15 +175,15 @@ func (w *Withdrawal) encode() []byte {
 	return buf
 }
 
-// DecodeWithdrawal returns false unless data is a withdrawal of an asset of the bridge.
-func (b *Config) DecodeWithdrawal(id uint64, data []byte) (*Withdrawal, bool) {
-	if len(data) < withdrawalBytes || data[0]&^voidBit != bridgeLayout {
+// decodeWithdrawal returns false unless data is a withdrawal of an asset of the bridge.
+func (b *Config) decodeWithdrawal(id uint64, data []byte) (*Withdrawal, bool) {
+	if len(data) < withdrawalBytes || data[0] != bridgeLayout {
 		return nil, false
 	}
 	r := stateReader{data: data[1:]}
 	w := &Withdrawal{
 		ID: id, Account: chain.PublicKey(r.take(32)), To: ethsig.Address(r.take(20)), Tx: block.Hash(r.take(32)),
-		Height: block.Height(r.u64()), Void: data[0]&voidBit != 0,
+		Height: block.Height(r.u64()),
 	}
 	name, rest, ok := codec.TakeShort(r.data, codec.MaxNameBytes)
 	if !ok {
@@ -238,21 +214,22 @@ func (s *State) Bridges() ([]Bridge, error) {
 	bridges := make([]Bridge, len(s.params.bridges))
 	for i := range bridges {
 		c := &s.params.bridges[i]
-		data, _, err := s.Map().Get(bridgeKey(c.Name))
+		p, err := readProgress(s.Map().Get, bridgeKey(c.Name))
 		if err != nil {
-			return nil, fmt.Errorf("read bridge %s: %w", c.Name, err)
-		}
-		p, ok := decodeBridgeProgress(data)
-		if !ok {
-			return nil, fmt.Errorf("%w: bridge %s", chain.ErrBadState, c.Name)
-		}
-		bridges[i] = Bridge{
-			Config: *c, Events: p.events, At: p.at, History: p.history, NextWithdrawal: p.nextWithdrawal,
-			Version: p.version,
-		}
-		bridges[i].Assets = slices.Clone(c.Assets)
-		if bridges[i].Divergence, err = readDivergence(s.Map().Get, c.Name); err != nil {
 			return nil, err
+		}
+		if len(p.Funds) != len(c.Assets) {
+			return nil, fmt.Errorf("%w: assets of bridge %s", chain.ErrBadState, c.Name)
+		}
+		b := &bridges[i]
+		*b = Bridge{Config: *c, Progress: *p}
+		b.Assets = slices.Clone(c.Assets)
+		for j, a := range c.Assets {
+			supply, err := s.Supply(a.Asset)
+			if err != nil {
+				return nil, err
+			}
+			b.Shortfalls = append(b.Shortfalls, p.Funds[j].shortfall(supply))
 		}
 	}
 	return bridges, nil
@@ -281,9 +258,7 @@ func (s *State) bridgeConfig(name string) (*Config, error) {
 }
 
 // Sets returns the newest sets for the contract of a bridge of this state.
-func (s *State) Sets(b *Bridge) Sets {
-	return b.sets(s.params.bridgeProcessor, &s.params.listeners, &s.params.approvers)
-}
+func (s *State) Sets(b *Bridge) Sets { return s.params.sets(&b.Config) }
 
 // bridgeItems calls fn for the items of one kind with ids above after, in the order of their ids, until fn returns
 // false for more. It returns [chain.ErrBadState] if fn returns false for ok.
@@ -318,7 +293,7 @@ func (s *State) Withdrawals(bridge string, after uint64, limit int) ([]Withdrawa
 	}
 	var list []Withdrawal
 	err = s.bridgeItems(bridge, bridgeWithdrawals, after, func(id uint64, value []byte) (more, ok bool) {
-		w, ok := b.DecodeWithdrawal(id, value)
+		w, ok := b.decodeWithdrawal(id, value)
 		if ok {
 			list = append(list, *w)
 		}
@@ -338,22 +313,21 @@ func (s *State) Withdrawal(bridge string, id uint64) (*Withdrawal, error) {
 }
 
 func (b *Config) withdrawal(get func(key []byte) ([]byte, bool, error), id uint64) (*Withdrawal, error) {
-	data, ok, err := get(bridgeItemKey(b.Name, bridgeWithdrawals, id))
+	data, ok, err := get(withdrawalKey(b.Name, id))
 	if err != nil {
 		return nil, fmt.Errorf("read withdrawal %d: %w", id, err)
 	}
 	if !ok {
 		return nil, nil
 	}
-	w, ok := b.DecodeWithdrawal(id, data)
+	w, ok := b.decodeWithdrawal(id, data)
 	if !ok {
 		return nil, fmt.Errorf("%w: withdrawal %d", chain.ErrBadState, id)
 	}
 	return w, nil
 }
 
-// WithdrawalKey returns the state's key for an open withdrawal. [Config.DecodeWithdrawal] decodes its value.
-func WithdrawalKey(bridge string, id uint64) []byte {
+func withdrawalKey(bridge string, id uint64) []byte {
 	return bridgeItemKey(bridge, bridgeWithdrawals, id)
 }
 

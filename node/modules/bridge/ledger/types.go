@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -23,8 +24,7 @@ type Config struct {
 	Start    uint64         `json:"start"`
 	// PayGas is the gas that the receiver of a payment may use.
 	PayGas uint32 `json:"pay_gas"`
-	// Delay is how many seconds new keys and payments above a limit wait, and the period of the limits. All bridges
-	// of a chain have the same one.
+	// Delay is how many seconds new keys and payments above a limit wait, and the period of the limits.
 	Delay uint32 `json:"delay,omitempty"`
 	// FeeAccount holds the fee of a withdrawal until the payer of the gas gets it. It also receives what the account of
 	// a deposit cannot receive.
@@ -50,15 +50,17 @@ type Asset struct {
 // Bridge is a bridge after a block.
 type Bridge struct {
 	Config
-	// Events is the id of the newest event of the contract that this chain has executed, At the external block of that
-	// event, and History the contract's hash of all events up to it.
-	Events, At uint64
-	History    [32]byte
-	// NextWithdrawal is the id of the next withdrawal. The first one is 1.
-	NextWithdrawal uint64
-	// Version is the version of the contract's sets after the newest executed event.
-	Version uint64
-	Divergence
+	Progress
+	// Shortfalls has for each asset how much more the accounts and the open withdrawals have than [Funds.Held].
+	Shortfalls []chain.Amount
+}
+
+// Stopped reports whether approvers and submitters wait for a resolution, or for the event that confirms one (PROTOCOL
+// B20, B23).
+func (b *Bridge) Stopped() bool {
+	return b.Unconfirmed != [32]byte{} || slices.ContainsFunc(b.Shortfalls, func(a chain.Amount) bool {
+		return !a.IsZero()
+	})
 }
 
 // The kinds of a [Event].
@@ -170,15 +172,17 @@ func abiWords(words ...[32]byte) []byte {
 // Sets holds the keys and the tokens of a bridge as its contract has them. The keys are sorted. The tokens are
 // those of all assets in the order of the genesis file, with the zero address for ether.
 type Sets struct {
-	Processor      ethsig.Address   `json:"processor"`
-	ListenerQuorum int              `json:"listener_quorum"`
-	ApproverQuorum int              `json:"approver_quorum"`
-	PayGas         uint32           `json:"pay_gas"`
-	Delay          uint32           `json:"delay"`
-	Closed         bool             `json:"closed,omitempty"`
-	Listeners      []ethsig.Address `json:"listeners"`
-	Approvers      []ethsig.Address `json:"approvers"`
-	Tokens         []ethsig.Address `json:"tokens"`
+	Processor      ethsig.Address `json:"processor"`
+	ListenerQuorum int            `json:"listener_quorum"`
+	ApproverQuorum int            `json:"approver_quorum"`
+	PayGas         uint32         `json:"pay_gas"`
+	Delay          uint32         `json:"delay"`
+	Closed         bool           `json:"closed,omitempty"`
+	// Terms is a hash of the [Config]. So the signatures and the delay also cover the settings of the chain.
+	Terms     block.Hash       `json:"terms"`
+	Listeners []ethsig.Address `json:"listeners"`
+	Approvers []ethsig.Address `json:"approvers"`
+	Tokens    []ethsig.Address `json:"tokens"`
 	// Limits has the [Asset.Limit] of each token. Missing ones are zero.
 	Limits []chain.Amount `json:"limits"`
 }
@@ -186,11 +190,11 @@ type Sets struct {
 // ABI returns the sets as the contract's functions take them: the bytes of a dynamic tuple, without the offset that
 // leads to it.
 func (s *Sets) ABI() []byte {
-	const head = 10 // words before the lists
+	const head = 11 // words before the lists
 	at := uint64(32 * head)
 	words := [][32]byte{
 		abiAddress(s.Processor), abiUint(uint64(s.ListenerQuorum)), abiUint(uint64(s.ApproverQuorum)),
-		abiUint(uint64(s.PayGas)), abiUint(uint64(s.Delay)), abiUint(uint64(boolByte(s.Closed))),
+		abiUint(uint64(s.PayGas)), abiUint(uint64(s.Delay)), abiUint(uint64(boolByte(s.Closed))), s.Terms,
 	}
 	lists := [][]ethsig.Address{s.Listeners, s.Approvers, s.Tokens}
 	for _, list := range lists {
@@ -236,17 +240,6 @@ type Withdrawal struct {
 	Height block.Height
 	// Approvals are sorted by approver. Some may be of approvers that have left their set.
 	Approvals []Approval
-	// Void is true if a resolution has revoked the withdrawal. Its signed call then pays nothing, so that the amount
-	// returns. Only the contract can end it, because somebody may have an earlier signed call (PROTOCOL B22).
-	Void bool
-}
-
-// payment returns the withdrawal as its signed call has it. A void one ends unpaid: the contract refuses its own Ether.
-func (w *Withdrawal) payment(b *Config) *Withdrawal {
-	if !w.Void {
-		return w
-	}
-	return &Withdrawal{ID: w.ID, Account: w.Account, To: b.Contract, Void: true}
 }
 
 // Orders reports whether an event with the withdrawal's number has its token, receiver and amount. w may be nil.
@@ -269,9 +262,7 @@ type SignedPaymentCall struct {
 
 // SignedConfigureCall is what the contract needs to replace its sets.
 type SignedConfigureCall struct {
-	// Version is the version that the sets will have.
-	Version uint64 `json:"version"`
-	Sets    Sets   `json:"sets"`
-	// Signatures are those of two of the three groups of the version before, by ascending address.
-	Signatures []byte `json:"signatures"`
+	Sets Sets
+	// Signatures are those of two or three groups for the contract's next version, by ascending address.
+	Signatures []byte
 }

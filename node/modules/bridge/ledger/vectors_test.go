@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"flag"
 	"os"
+	"slices"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -57,18 +58,14 @@ func TestBridgeVectors(t *testing.T) {
 		t.Fatal("the payment is not ready")
 	}
 	payment := b.s.WithdrawalDigest(b.bridge(), b.withdrawal(1))
-	next := func(by evmWallet) RotateMessage {
-		return b.rotation(by, 2, newEVMWallet(11), signerSet(1, newEVMWallets(40, 2)...),
-			signerSet(2, newEVMWallets(50, 2)...))
-	}
-	message := next(user)
-	rotate := message.Digest(b.s.params.chainID, &b.bridge().Config)
-	for _, k := range append(newEVMWallets(30, 2), newEVMWallet(10)) {
-		b.must(k, next(k))
-	}
-	configure, err := b.s.ConfigureCall(b.bridge())
-	if err != nil || configure == nil {
-		t.Fatal(configure, err)
+	signers := twoGroups()
+	slices.SortFunc(signers, func(a, b evmWallet) int { return a.pub.Compare(b.pub) })
+	m := signed(b.rotation(2, newEVMWallet(11), signerSet(1, newEVMWallets(40, 2)...),
+		signerSet(2, newEVMWallets(50, 2)...)), signers...)
+	rotate := m.Digest("test", 0)
+	configure := SignedConfigureCall{Sets: m.Sets(0)}
+	for _, s := range m.Calls[0].Signatures {
+		configure.Signatures = append(configure.Signatures, s[:]...)
 	}
 	setsHash, nextHash := sets.Hash(), configure.Sets.Hash()
 	got, err := json.MarshalIndent(map[string]any{
@@ -81,7 +78,7 @@ func TestBridgeVectors(t *testing.T) {
 			"digest": hexBytes(payment[:]), "signatures": hexBytes(order.Signatures),
 		},
 		"configure": map[string]any{
-			"version": configure.Version, "sets": configure.Sets, "hash": hexBytes(nextHash[:]),
+			"version": m.Calls[0].Version, "sets": configure.Sets, "hash": hexBytes(nextHash[:]),
 			"digest":     hexBytes(rotate[:]),
 			"signatures": hexBytes(configure.Signatures),
 		},

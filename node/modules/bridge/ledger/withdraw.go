@@ -10,7 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// The types of the events of bridges. Their fields are those of [BridgeEventFields]. The changes of balances have
+// The types of the events of bridges. Most have the fields of [BridgeEventFields]. The changes of balances have
 // events of their own, see [chain.Movement].
 const (
 	EventDeposit    = "bridge.deposit"    // an account has received a deposit
@@ -18,7 +18,10 @@ const (
 	EventPaid       = "bridge.paid"       // the contract has paid a withdrawal
 	EventReturned   = "bridge.returned"   // the contract has not paid, and the account has its amount back
 	EventSurplus    = "bridge.surplus"    // the contract holds an amount that no account can receive
-	EventRotated    = "bridge.rotated"    // the bridges have new keys
+	EventRotated    = "bridge.rotated"    // a bridge has new keys or settings
+	EventResolved   = "bridge.resolved"   // all three groups have decided a resolution
+	EventReopened   = "bridge.reopened"   // a resolution has dropped the payment of a withdrawal
+	EventReduced    = "bridge.reduced"    // a resolution has left this amount of an open withdrawal
 )
 
 // BridgeEventFields has the fields of the events of bridges.
@@ -31,16 +34,6 @@ type BridgeEventFields struct {
 	Token   *ethsig.Address `json:"token,omitempty"` // of a surplus
 	Amount  chain.Amount    `json:"amount"`
 	To      *ethsig.Address `json:"to,omitempty"` // of a withdrawal
-}
-
-// bridged reports whether an asset belongs to a bridge.
-func (ex *execution) bridged(asset string) bool {
-	for i := range ex.parent().bridges {
-		if ex.parent().bridges[i].asset(asset) != nil {
-			return true
-		}
-	}
-	return ex.reserved(asset)
 }
 
 // Withdraw opens a withdrawal for an App, as the message "withdraw" does for its sender, and returns its id. The bridge
@@ -86,16 +79,10 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 	case m.To.IsZero() || m.To == b.Contract:
 		return 0, errors.New("to the zero address or the contract")
 	}
-	if err := ex.checkNotPaused(b); err != nil {
-		return 0, err
-	}
-	if err := ex.checkMoves(m.Asset); err != nil {
-		return 0, err
-	}
 	if err := ex.CheckFunds(from, m.Asset, m.Amount); err != nil {
 		return 0, err
 	}
-	p, err := ex.bridgeProgress(b)
+	p, err := ex.progress(b)
 	if err != nil {
 		return 0, err
 	}
@@ -111,7 +98,7 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 		fee = chain.Amount{} // others could fill the fee account with assets to stop all withdrawals
 	}
 	w := Withdrawal{
-		ID: p.nextWithdrawal, Account: from, Asset: m.Asset, Token: asset.Token, To: m.To,
+		ID: p.NextWithdrawal, Account: from, Asset: m.Asset, Token: asset.Token, To: m.To,
 		Height: ex.Height(),
 	}
 	w.Fee = fee
@@ -125,14 +112,28 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 	if err := ex.RoomForMovement(); err != nil {
 		return 0, err
 	}
-	p.nextWithdrawal++
+	p.NextWithdrawal++
+	funds := p.funds(b, w.Token)
+	funds.Open = plus(funds.Open, w.Amount)
 	ex.Emit(EventWithdrawal, w.eventFields(b))
 	return w.ID, errors.Join(
 		ex.Transfer(chain.EventFee, from, b.FeeAccount, m.Asset, fee),
 		ex.Burn(from, m.Asset, w.Amount),
-		ex.Set(bridgeKey(b.Name), p.encode()),
+		ex.setProgress(b, p),
 		ex.setWithdrawal(b, &w),
 	)
+}
+
+// skipUsedNumbers advances the number of the next withdrawal to one that the contract has not used (PROTOCOL B22).
+func (ex *execution) skipUsedNumbers(b *Config, p *Progress) error {
+	for {
+		_, used, err := ex.Get(bridgeItemKey(b.Name, bridgeUsed, p.NextWithdrawal))
+		if err != nil || !used {
+			return err
+		}
+		ex.Charge(1)
+		p.NextWithdrawal++
+	}
 }
 
 func (w *Withdrawal) eventFields(b *Config) BridgeEventFields {
@@ -154,18 +155,8 @@ func (ex *execution) bridge(name string) (*params, *Config, error) {
 	return now, b, nil
 }
 
-func (ex *execution) bridgeProgress(b *Config) (*bridgeProgress, error) {
-	data, _, err := ex.Get(bridgeKey(b.Name))
-	if err != nil {
-		return nil, err
-	}
-	p, ok := decodeBridgeProgress(data)
-	invariant(ok, "malformed bridge %s in the state", b.Name)
-	return &p, nil
-}
-
 func (ex *execution) setWithdrawal(b *Config, w *Withdrawal) error {
-	return ex.Set(bridgeItemKey(b.Name, bridgeWithdrawals, w.ID), w.encode())
+	return ex.Set(withdrawalKey(b.Name, w.ID), w.encode())
 }
 
 // Execute adds the approvals that are new. A withdrawal that is closed by now is no error: approvers sign while others

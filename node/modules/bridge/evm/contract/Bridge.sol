@@ -10,6 +10,9 @@ interface IERC20 {
 /// The contract has no owner and cannot be upgraded. Two of the three groups (processor, listeners, approvers) can replace all keys.
 /// They can therefore also spend the assets, but only after a delay: new keys and payments above a limit wait for it.
 ///
+/// Three groups outrank two. Nobody ends a pause early, and only all three groups change the keys during a pause. So
+/// owners who still have all their keys can replace those that a thief has copied, and the thief gets nothing more.
+///
 /// Tokens whose balances change without a transfer, or that charge the sender on top of the amount, must not be listed.
 contract Bridge {
     struct Sets {
@@ -19,6 +22,7 @@ contract Bridge {
         uint32 payGas; // each payment offers its receiver this much gas; hard forks change what gas buys
         uint32 delay; // seconds that new sets and payments above a limit wait, and the period of the limits
         bool closed; // deposits are refused
+        bytes32 terms; // hash of the baton chain's settings, such as fees, so that they are signed and wait, too
         address[] listeners;
         address[] approvers;
         address[] tokens; // the zero address stands for Ether
@@ -32,7 +36,7 @@ contract Bridge {
 
     struct Wait {
         uint64 until;
-        uint64 stops; // when the wait began
+        uint64 round; // when the wait began: `stops` for a payment, `pauses` for sets
     }
 
     uint8 private constant LISTENER = 1;
@@ -40,8 +44,8 @@ contract Bridge {
     uint8 private constant TOKEN = 3;
     uint256 private constant NO_LIMIT = type(uint248).max;
     uint8 private constant PAUSE = 1;
-    uint8 private constant RESUME = 2;
-    uint8 private constant STOP = 3;
+    uint8 private constant STOP = 2;
+    uint256 private constant ALL_GROUPS = 7; // see _groups
     bytes32 private constant DOMAIN =
         keccak256("EIP712Domain(string name,string version,uint256 chainId,address verifyingContract,bytes32 salt)");
     bytes32 private constant WITHDRAW = keccak256("Withdraw(uint64 id,address token,address to,uint256 amount)");
@@ -58,13 +62,14 @@ contract Bridge {
     uint64 private pausedUntil;
     address public processor;
     uint32 public delay;
-    uint64 private pauses; // counts pauses and their ends
+    uint64 private pauses;
     uint64 private stops;
     uint64 private holds; // withdrawals that are held, and have neither ended nor been stopped
     uint64 private heldUntil; // when the newest of them is due; 0 if there is none
     uint64 private keysAt; // when the newest announced sets are due
     uint64[3] private nextPause; // of each group
     bool public closed;
+    bool private unanimous; // sets wait that all three groups have signed
     uint64 public waitingSince; // no order that waits is older than this block
     bool private transient busy;
     // The lowest byte is the role. A token has its limit above that, in the same slot: the largest sets must fit into a transaction.
@@ -84,7 +89,7 @@ contract Bridge {
 
     // These are not part of the history.
     event Held(uint64 indexed withdrawal, address token, address to, uint256 amount, uint64 until);
-    event Announced(uint64 indexed version, bytes32 sets, uint64 until);
+    event Announced(uint64 indexed version, bytes32 sets, uint64 until, bool unanimous);
     event Guarded(uint8 indexed action, uint64 round);
 
     error Busy();
@@ -98,6 +103,7 @@ contract Bridge {
     error Closed();
     error Paused();
     error TooEarly();
+    error NeedsAllGroups();
 
     modifier alone() {
         if (busy) revert Busy();
@@ -106,10 +112,8 @@ contract Bridge {
         busy = false;
     }
 
-    /// The first sets have the version `before` + 1.
-    constructor(bytes32 chain_, uint64 before, Sets memory first) {
+    constructor(bytes32 chain_, Sets memory first) {
         chain = chain_;
-        version = before;
         _configure(first);
     }
 
@@ -145,7 +149,7 @@ contract Bridge {
         if (wait.until == 0 && !_fits(token, amount)) {
             if (heldIn[id] != stops + 1) holds++; // several signed calls can have one number
             heldIn[id] = stops + 1;
-            heldUntil = _beginWait(digest);
+            heldUntil = _beginWait(digest, stops);
             emit Held(id, token, to, amount, heldUntil);
             return;
         }
@@ -155,7 +159,7 @@ contract Bridge {
         if (wait.until == 0) {
             ok = _pay(token, to, amount);
             if (ok) _use(token, amount);
-        } else if (wait.stops == stops) {
+        } else if (wait.round == stops) {
             if (block.timestamp < wait.until) revert TooEarly();
             ok = _pay(token, to, amount);
         }
@@ -167,29 +171,30 @@ contract Bridge {
     ///
     /// The first call only announces the sets. A call after the delay installs them. The present sets are installed at once: that
     /// uses up the version, and so takes back all announced sets.
+    ///
+    /// Two groups are not enough during a pause, nor while sets wait that all three have signed.
     function configure(Sets calldata next, bytes calldata signatures) external alone {
         bytes32 hash = keccak256(abi.encode(next));
         bytes32 digest = _digest(keccak256(abi.encode(CONFIGURE, version + 1, hash)));
-        if (!_two(_groups(digest, signatures))) revert BadSignatures();
-        if (hash == sets || _hasWaited(digest, hash)) _configure(next);
+        uint256 groups = _groups(digest, signatures);
+        if (!_two(groups)) revert BadSignatures();
+        if (groups != ALL_GROUPS && (block.timestamp < pausedUntil || unanimous)) revert NeedsAllGroups();
+        if (hash == sets || _hasWaited(digest, hash, groups == ALL_GROUPS)) _configure(next);
     }
 
-    /// PAUSE, by one group: no deposits and no payments for the delay and a day, so that keys can be replaced meanwhile. The group can
-    /// pause again after twice that time. RESUME, by two groups, ends a pause. STOP, by one group: no payment that waits now is ever made.
+    /// PAUSE, by one group: no deposits and no payments for the delay and a day, so that keys can be replaced
+    /// meanwhile. Sets that only two groups have announced must wait again. A group can pause again after twice that
+    /// time, and all three together at any time. STOP, by one group: no payment that waits now is ever made.
     function guard(uint8 action, bytes calldata signatures) external alone {
         uint64 round = action == STOP ? stops++ : pauses++;
         uint256 groups = _groups(_digest(keccak256(abi.encode(GUARD, action, round))), signatures);
         if (groups == 0) revert BadSignatures();
         if (action == PAUSE) {
-            uint256 g; // only one group uses up its turn
-            while (g < 3 && (groups & (1 << g) == 0 || block.timestamp < nextPause[g])) g++;
-            if (g == 3) revert TooEarly();
             uint64 length = uint64(delay) + 1 days;
             uint64 end = uint64(block.timestamp) + length;
+            if (groups != ALL_GROUPS) _useTurn(groups, end + length);
             if (end > pausedUntil) pausedUntil = end;
-            nextPause[g] = end + length;
-        } else if (action == RESUME && _two(groups)) {
-            pausedUntil = 0;
+            if (!unanimous) keysAt = 0;
         } else if (action == STOP) {
             (holds, heldUntil) = (0, 0);
         } else {
@@ -198,8 +203,8 @@ contract Bridge {
         emit Guarded(action, round);
     }
 
-    /// Returns the time, the end of the pause, when the newest held payment and the newest announced sets are due, the round to sign
-    /// for PAUSE and RESUME, and the round for STOP.
+    /// Returns the time, the end of the pause, when the newest held payment and the newest announced sets are due, and
+    /// the rounds to sign for PAUSE and for STOP.
     function guardState() external view returns (uint256, uint64, uint64, uint64, uint64, uint64) {
         return (block.timestamp, pausedUntil, heldUntil, keysAt, pauses, stops);
     }
@@ -241,23 +246,32 @@ contract Bridge {
         else a.used += amount;
     }
 
+    /// Keeps one of the groups from pausing until `next`. Without that, one hacked group could lock the funds for ever.
+    function _useTurn(uint256 groups, uint64 next) private {
+        uint256 g;
+        while (g < 3 && (groups & (1 << g) == 0 || block.timestamp < nextPause[g])) g++;
+        if (g == 3) revert TooEarly();
+        nextPause[g] = next;
+    }
+
     /// Announces an order for sets and returns false, or returns true if the order is due.
-    function _hasWaited(bytes32 digest, bytes32 hash) private returns (bool) {
+    function _hasWaited(bytes32 digest, bytes32 hash, bool byAll) private returns (bool) {
         if (delay == 0) return true;
-        uint64 due = waits[digest].until;
-        if (due == 0) {
-            keysAt = _beginWait(digest);
-            emit Announced(version + 1, hash, keysAt);
+        Wait memory wait = waits[digest];
+        if (wait.until == 0 || (wait.round != pauses && !unanimous)) {
+            keysAt = _beginWait(digest, pauses);
+            unanimous = byAll;
+            emit Announced(version + 1, hash, keysAt, byAll);
             return false;
         }
-        if (block.timestamp < due) revert TooEarly();
+        if (block.timestamp < wait.until) revert TooEarly();
         return true;
     }
 
-    function _beginWait(bytes32 digest) private returns (uint64 until) {
+    function _beginWait(bytes32 digest, uint64 round) private returns (uint64 until) {
         if (heldUntil == 0 && keysAt == 0) waitingSince = uint64(block.number);
         until = uint64(block.timestamp) + delay;
-        waits[digest] = Wait(until, stops);
+        waits[digest] = Wait(until, round);
     }
 
     function _pay(address token, address to, uint256 amount) private returns (bool ok) {
@@ -313,7 +327,7 @@ contract Bridge {
         ) revert BadSets();
         version++; // the roles of earlier versions no longer count
         (processor, listenerQuorum, approverQuorum, payGas) = (s.processor, s.listenerQuorum, s.approverQuorum, s.payGas);
-        (delay, closed, keysAt) = (s.delay, s.closed, 0);
+        (delay, closed, keysAt, unanimous) = (s.delay, s.closed, 0, false);
         _grant(s.listeners, LISTENER);
         _grant(s.approvers, APPROVER);
         _grant(s.tokens, TOKEN);

@@ -60,36 +60,13 @@ func Selector(signature string) []byte {
 // ChainHash returns the contract's name for the baton chain with this id.
 func ChainHash(chainID string) [32]byte { return sha256.Sum256([]byte(chainID)) }
 
-// Origin describes a contract that is deployed for a running chain.
-type Origin struct {
-	// Version is that of the first sets, for a further bridge. Zero means 1.
-	Version uint64
-	// Code creates the contract, see [ParseArtifact]. Nil means the code of this package.
-	Code []byte
-}
-
-// ParseArtifact returns the code that creates a contract, from a file that `make contract` has written.
-func ParseArtifact(data []byte) ([]byte, error) {
-	var a struct{ Code string }
-	if err := json.Unmarshal(data, &a); err != nil {
-		return nil, err
-	}
-	if a.Code == "" {
-		return nil, errors.New("it has no code")
-	}
-	return hex.DecodeString(a.Code)
-}
-
-// DeployFrom returns the data of the transaction that creates a contract for the baton chain with this id.
-func DeployFrom(chainID string, o Origin, sets *ledger.Sets) []byte {
+// Deploy returns the data of the transaction that creates a contract for the baton chain with this id.
+func Deploy(chainID string, sets *ledger.Sets) []byte {
 	hash := ChainHash(chainID)
-	if o.Code == nil {
-		o.Code = load().code
-	}
-	return join(o.Code, hash[:], Uint(max(o.Version, 1)-1), Uint(3*32), sets.ABI())
+	return join(load().code, hash[:], Uint(2*32), sets.ABI())
 }
 
-// DecodeDeploy returns the encoded arguments of a call made by [DeployFrom], false for other data.
+// DecodeDeploy returns the encoded arguments of a call made by [Deploy], false for other data.
 func DecodeDeploy(data []byte) (args []byte, ok bool) { return bytes.CutPrefix(data, load().code) }
 
 // Deployed returns the code that a contract has on the external chain. chainHash is the [ChainHash] of its baton chain.
@@ -123,8 +100,8 @@ func IsWithdraw(data []byte, id uint64) bool {
 }
 
 // ConfigureSignature is that of the function that replaces the sets.
-const ConfigureSignature = "configure((address,uint16,uint16,uint32,uint32,bool,address[],address[],address[]," +
-	"uint256[]),bytes)"
+const ConfigureSignature = "configure((address,uint16,uint16,uint32,uint32,bool,bytes32,address[],address[]," +
+	"address[],uint256[]),bytes)"
 
 // Configure returns the data of the call that replaces the sets.
 func Configure(o *ledger.SignedConfigureCall) []byte {
@@ -132,9 +109,9 @@ func Configure(o *ledger.SignedConfigureCall) []byte {
 	return join(configure, Uint(64), Uint(uint64(64+len(sets))), sets, Uint(uint64(len(o.Signatures))), o.Signatures)
 }
 
-// Guard returns the data of the call that pauses, resumes or stops.
-func Guard(o *ledger.SignedEmergencyCall) []byte {
-	return join(guard, Uint(uint64(o.Action)), Uint(64), Uint(uint64(len(o.Signatures))), o.Signatures)
+// Guard returns the data of the call that pauses or stops. The signatures are sorted by the addresses of their signers.
+func Guard(action ledger.EmergencyAction, signatures []byte) []byte {
+	return join(guard, Uint(uint64(action)), Uint(64), Uint(uint64(len(signatures))), signatures)
 }
 
 // View returns the data of a call of a function without arguments.
@@ -158,6 +135,13 @@ func Amount(a chain.Amount) []byte {
 	return w[:]
 }
 
+func boolWord(b bool) []byte {
+	if b {
+		return Uint(1)
+	}
+	return Uint(0)
+}
+
 func join(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 
 // The contract's own errors.
@@ -165,7 +149,7 @@ var reasons = func() map[string]string {
 	m := make(map[string]string)
 	for _, name := range []string{
 		"Busy", "BadAccount", "BadAmount", "BadToken", "AlreadyDone", "BadSignatures", "BadSets", "TooLittleGas",
-		"Paused", "TooEarly", "Closed",
+		"Paused", "TooEarly", "Closed", "NeedsAllGroups",
 	} {
 		m[string(Selector(name+"()"))] = name
 	}

@@ -92,7 +92,7 @@ func TestUint(t *testing.T) {
 // A notice is read as it was written, and refused with a further topic, a missing word or a number that is too large.
 func TestNotices(t *testing.T) {
 	held := Held{Withdrawal: 1, Token: ethsig.Address{2}, To: ethsig.Address{3}, Amount: chain.NewAmount(4), Until: 5}
-	announced := Announced{Version: 6, Sets: ethwire.Hash{7}, Until: 9}
+	announced := Announced{Version: 6, Sets: ethwire.Hash{7}, Until: 9, Unanimous: true}
 	var got Waiting
 	for _, l := range []ethwire.Log{
 		held.Log(ethsig.Address{}), GuardedLog(ethsig.Address{}, ledger.EmergencyStop, 0), held.Log(ethsig.Address{}),
@@ -111,7 +111,7 @@ func TestNotices(t *testing.T) {
 			}
 		}
 	}
-	if want := (Waiting{[]Held{held}, []Announced{announced}}); !reflect.DeepEqual(got, want) {
+	if want := (Waiting{Payments: []Held{held}, Sets: []Announced{announced}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 }

@@ -34,11 +34,6 @@ func EventTopics(first, last uint64) Topics {
 	return Topics{{topicDeposit, topicDone, topicConfigured}, ids}
 }
 
-// EndTopics selects the event that ends a withdrawal.
-func EndTopics(withdrawal uint64) Topics {
-	return Topics{{topicDone}, nil, {ethwire.Hash(Uint(withdrawal))}}
-}
-
 // WaitingTopics selects the logs that [Waiting.Apply] needs.
 func WaitingTopics() Topics {
 	return Topics{{topicHeld, topicAnnounced, topicGuarded, topicDone, topicConfigured}}
@@ -63,12 +58,8 @@ func EncodeLog(address ethsig.Address, e *ledger.Event, history [32]byte) ethwir
 		l.Topics = []ethwire.Hash{topicDeposit, id, ethwire.Hash(e.Account), ethwire.Hash(Address(e.Token))}
 		l.Data = join(Amount(e.Amount), history[:])
 	case ledger.KindDone:
-		paid := uint64(0)
-		if e.Paid {
-			paid = 1
-		}
 		l.Topics = []ethwire.Hash{topicDone, id, ethwire.Hash(Uint(e.Withdrawal)), ethwire.Hash(Address(e.Payer))}
-		l.Data = join(Uint(paid), Address(e.Token), Address(e.To), Amount(e.Amount), history[:])
+		l.Data = join(boolWord(e.Paid), Address(e.Token), Address(e.To), Amount(e.Amount), history[:])
 	case ledger.KindConfigured:
 		l.Topics = []ethwire.Hash{topicConfigured, id, ethwire.Hash(Uint(e.Version))}
 		l.Data = join(e.Sets[:], history[:])

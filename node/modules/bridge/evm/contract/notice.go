@@ -13,7 +13,7 @@ import (
 // The logs that are not part of the history.
 var (
 	topicHeld      = ethwire.Hash(ethsig.Keccak256([]byte("Held(uint64,address,address,uint256,uint64)")))
-	topicAnnounced = ethwire.Hash(ethsig.Keccak256([]byte("Announced(uint64,bytes32,uint64)")))
+	topicAnnounced = ethwire.Hash(ethsig.Keccak256([]byte("Announced(uint64,bytes32,uint64,bool)")))
 	topicGuarded   = ethwire.Hash(ethsig.Keccak256([]byte("Guarded(uint8,uint64)")))
 )
 
@@ -48,16 +48,13 @@ type Announced struct {
 	// Until is the end of the delay in Unix seconds, and Tx the external transaction that has begun it.
 	Until uint64       `json:"until"`
 	Tx    ethwire.Hash `json:"tx"`
+	// Unanimous is true if all three groups have signed.
+	Unanimous bool `json:"unanimous"`
 }
 
 // Log returns the notice of the signed call, without its transaction.
 func (a *Announced) Log(contract ethsig.Address) ethwire.Log {
-	return notice(contract, topicAnnounced, a.Version, a.Sets[:], Uint(a.Until))
-}
-
-// Is reports whether a is the announcement of a signed call. The signed call may be nil.
-func (a *Announced) Is(o *ledger.SignedConfigureCall) bool {
-	return o != nil && a.Version == o.Version && a.Sets == o.Sets.Hash()
+	return notice(contract, topicAnnounced, a.Version, a.Sets[:], Uint(a.Until), boolWord(a.Unanimous))
 }
 
 // GuardedLog returns the notice of an action.
@@ -75,6 +72,8 @@ func notice(contract ethsig.Address, topic ethwire.Hash, subject uint64, words .
 type Waiting struct {
 	Payments []Held      `json:"payments"`
 	Sets     []Announced `json:"sets"`
+	// PausedUntil is the end of the pause in Unix seconds, 0 if there is none. No log has it.
+	PausedUntil uint64 `json:"paused_until,omitempty"`
 }
 
 // Apply adds the signed calls that a log begins, and removes those that it ends. It returns [ErrBadLog].
@@ -95,12 +94,14 @@ func (w *Waiting) Apply(l *ethwire.Log) error {
 		in = logWords(l, 2, 4)
 		w.Payments = append(w.Payments, Held{in.Uint(1), in.Address(2), in.Address(3), in.Amount(4), in.Uint(5), tx})
 	case topicAnnounced:
-		in = logWords(l, 2, 2)
-		w.Sets = append(w.Sets, Announced{in.Uint(1), in.Word(2), in.Uint(3), tx})
+		in = logWords(l, 2, 3)
+		w.Sets = append(w.Sets, Announced{in.Uint(1), in.Word(2), in.Uint(3), tx, in.Uint(4) == 1})
 	default: // topicGuarded
 		in = logWords(l, 2, 1)
 		if in.Uint(1) == uint64(ledger.EmergencyStop) {
 			w.Payments = nil
+		} else {
+			w.Sets = slices.DeleteFunc(w.Sets, func(a Announced) bool { return !a.Unanimous })
 		}
 	}
 	if in.Failed {

@@ -13,6 +13,7 @@ contract Token {
     address public blocked; // cannot receive
     mapping(address => uint256) public balanceOf;
     mapping(address => mapping(address => uint256)) public allowance;
+    uint256 private cost; // further gas of a transfer, as after an upgrade of the token or a hard fork
 
     constructor(uint256 mode_, address[] memory owners, uint256 amount) {
         mode = mode_;
@@ -28,6 +29,10 @@ contract Token {
         blocked = a;
     }
 
+    function setCost(uint256 gas) external {
+        cost = gas;
+    }
+
     function transfer(address to, uint256 amount) external {
         _move(msg.sender, to, amount);
     }
@@ -39,6 +44,7 @@ contract Token {
 
     function _move(address from, address to, uint256 amount) private {
         require(to != blocked, "blocked");
+        for (uint256 start = gasleft(); start - gasleft() < cost;) {}
         if (mode != RETURNS_FALSE) {
             balanceOf[from] -= amount;
             balanceOf[to] += mode == TAKES_A_TENTH ? amount - amount / 10 : amount;

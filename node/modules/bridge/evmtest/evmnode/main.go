@@ -1,5 +1,5 @@
-// Command evmnode runs go-ethereum in place of `baton devchain`, with the same accounts, token and paths. It prints its
-// URL when it is ready, for the flag --rpc of `baton bridge deploy`.
+// Command evmnode runs a chain of go-ethereum on one machine, to try a bridge. It prints its URL when it is ready, for
+// the flag --rpc of `baton bridge deploy`. Its private keys are public: never use them anywhere else.
 package main
 
 import (
@@ -11,9 +11,12 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 	"time"
 
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/evmtest"
 )
 
@@ -21,13 +24,36 @@ func main() {
 	listen := flag.String("listen", "127.0.0.1:0", "address of the JSON-RPC")
 	period := flag.Duration("period", 200*time.Millisecond, "time between two blocks")
 	rules := flag.String("rules", string(evmtest.Current), "hard fork: osaka or next")
+	keys := flag.String("keys", "", "directory in which to write the key files of the funded accounts")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, *listen, *period, evmtest.Rules(*rules)); err != nil {
+	err := writeKeys(*keys)
+	if err == nil {
+		err = run(ctx, *listen, *period, evmtest.Rules(*rules))
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "evmnode:", err)
 		os.Exit(1)
 	}
+}
+
+// writeKeys writes the key files that dir does not have yet. It does nothing without a directory.
+func writeKeys(dir string) error {
+	if dir == "" {
+		return nil
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	for i := range devchain.Keys {
+		path := filepath.Join(dir, fmt.Sprintf("account%d.json", i))
+		err := config.WriteSecretFile(path, config.EncodeWalletKey(devchain.Key(i)))
+		if err != nil && !errors.Is(err, os.ErrExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 func run(ctx context.Context, listen string, period time.Duration, rules evmtest.Rules) error {

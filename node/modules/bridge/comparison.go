@@ -2,9 +2,7 @@ package bridge
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
@@ -52,11 +50,11 @@ func (c *comparison) run(ctx context.Context, link *Link, b *ledger.Bridge, st *
 
 func (c *comparison) contradiction(b *ledger.Bridge, st *ledger.State, final evm.History) error {
 	if final.Events > 0 {
-		r, err := st.Record(b.Name, final.Events)
+		after, err := st.ProgressAfter(b.Name, final.Events)
 		if err != nil {
 			return err
 		}
-		if own := r.History(); own != final.Hash {
+		if own := after.History; own != final.Hash {
 			return fmt.Errorf("%w: event %d has history %x there and %x here", ErrDiverged, final.Events, final.Hash,
 				own)
 		}
@@ -64,34 +62,12 @@ func (c *comparison) contradiction(b *ledger.Bridge, st *ledger.State, final evm
 	if final.Events == b.Events {
 		return nil
 	}
-	next, err := st.Record(b.Name, final.Events+1)
+	next, err := st.ProgressAfter(b.Name, final.Events+1)
 	if err != nil {
 		return err
 	}
-	if next.Event.At <= final.Block || time.Unix(int64(final.Time), 0).Sub(c.since) > clockSkew {
-		return fmt.Errorf("%w: a later final block does not have event %d", ErrDiverged, next.Event.ID)
+	if next.At <= final.Block || time.Unix(int64(final.Time), 0).Sub(c.since) > clockSkew {
+		return fmt.Errorf("%w: a later final block does not have event %d", ErrDiverged, next.Events)
 	}
 	return nil
-}
-
-// disputer compares the histories of both chains for a listener or an approver, also while that has nothing to do. It
-// disputes the chain's history for as long as they differ (PROTOCOL B20).
-type disputer struct {
-	link    *Link
-	chain   Chain
-	voter   *Voter
-	history comparison
-}
-
-func (d *disputer) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
-	confirmed, found := d.history.run(ctx, d.link, b, st)
-	diverged := errors.Is(found, ErrDiverged)
-	decided := diverged || confirmed != nil // not by an outage, or by a provider that is behind
-	if decided && d.chain.Ready() == nil && diverged != slices.Contains(b.Disputes, d.voter.Key.Address()) {
-		m := ledger.DisputeMessage{Bridge: b.Name, Resolutions: b.Resolutions, Diverged: diverged}
-		if err := send(ctx, d.voter.Sender, m); !redundant(err) {
-			found = errors.Join(found, err)
-		}
-	}
-	return pause{poll: true}, found
 }

@@ -1,0 +1,231 @@
+package bridge
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/cmd/cli/command"
+	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+)
+
+// rotateFlags are those of `bridge rotate`.
+type rotateFlags struct {
+	api                          command.APIFlags
+	genesis, sets, payer, sender string
+	keys, rpc                    []string
+}
+
+func newBridgeRotateCmd(p *command.Program) *cobra.Command {
+	var r rotateFlags
+	cmd := &cobra.Command{
+		Use:   "rotate --genesis FILE --rpc URL --sets FILE [--key FILE] [--payer FILE] [--api URL --sender FILE]",
+		Short: "Sign a change, and send it to the contracts and to the chain", Args: cobra.NoArgs,
+		Long: "rotate takes a file of `bridge change` through three steps.\n\n" +
+			"  --key     adds a member's signatures to the file. Pass the file on until two groups have\n" +
+			"            signed. A paused contract needs all three.\n" +
+			"  --payer   sends it to the contracts, at any gas price. The first call announces the change,\n" +
+			"            and a second one after the delay installs it.\n" +
+			"  --sender  sends it to the chain, as soon as all contracts have installed it. This is the key\n" +
+			"            that signs blocks, from `key export-processor`.\n\n" + groupsLong,
+		RunE: func(cmd *cobra.Command, _ []string) error { return r.run(cmd, p) },
+	}
+	r.api.Add(cmd, p, true, time.Minute)
+	addRPC(cmd, &r.rpc)
+	flagset.RequireString(cmd, &r.genesis, "genesis", "genesis.json of the chain (required)")
+	flagset.RequireString(cmd, &r.sets, "sets", "file of bridge change (required)")
+	f := cmd.Flags()
+	f.StringArrayVar(&r.keys, "key", nil, "present key file of a member that signs; may be repeated")
+	f.StringVar(&r.payer, "payer", "", "key file of the external account that sends the signed calls")
+	f.StringVar(&r.sender, "sender", "", "key file of the processor, for the transaction on the chain")
+	cmd.MarkFlagsOneRequired("key", "payer", "sender")
+	return cmd
+}
+
+// rotation is a run of `bridge rotate`.
+type rotation struct {
+	cmd     *cobra.Command
+	genesis *chain.Genesis
+	file    *setsFile
+	rpc     []string
+	signers []*ethsig.PrivateKey
+	payer   *ethsig.PrivateKey // nil without --payer
+}
+
+func (r *rotateFlags) run(cmd *cobra.Command, p *command.Program) (err error) {
+	x := rotation{cmd: cmd, rpc: r.rpc}
+	if x.genesis, err = loadGenesis(r.genesis); err != nil {
+		return fmt.Errorf("--genesis: %w", err)
+	}
+	if x.file, err = readSetsFile("--sets", r.sets, x.genesis); err != nil {
+		return err
+	}
+	if x.payer, err = loadPayer(p, r.payer); err != nil {
+		return err
+	}
+	for _, path := range r.keys {
+		key, err := p.LoadWalletKey(path)
+		if err != nil {
+			return err
+		}
+		x.signers = append(x.signers, key)
+	}
+	installed := true
+	var problems []error
+	for i, b := range x.file.Bridges { // one that fails must not keep the others from an emergency's keys
+		done, err := x.advance(i)
+		if err != nil {
+			problems = append(problems, fmt.Errorf("bridge %s: %w", b.Name, err))
+		}
+		installed = installed && done
+	}
+	if len(x.signers) > 0 {
+		problems = append(problems, x.file.write(r.sets))
+	}
+	if err := errors.Join(problems...); err != nil || r.sender == "" {
+		return err
+	}
+	if !installed {
+		return errors.New("nothing was sent to the chain: repeat the command when all contracts have the change")
+	}
+	return r.sendToChain(cmd, p, x.file)
+}
+
+// advance signs the call for bridge i and sends it, as far as the flags ask for that. It reports whether the contract
+// has installed it.
+func (x *rotation) advance(i int) (installed bool, err error) {
+	ctx, cancel := context.WithTimeout(x.cmd.Context(), externalTimeout)
+	defer cancel()
+	b := &x.file.Bridges[i]
+	call := &x.file.Calls[i]
+	external, err := dial(x.rpc, x.genesis, b, x.payer)
+	if err != nil {
+		return false, err
+	}
+	defer external.Close()
+	keys, err := external.Keys(ctx)
+	if err != nil {
+		return false, err
+	}
+	installed = x.isInstalled(i, keys)
+	if !installed && call.Version != keys.Version+1 {
+		if len(x.signers) == 0 {
+			return false, fmt.Errorf("--sets is not signed for version %d of the keys: sign it again", keys.Version+1)
+		}
+		*call = ledger.RotateCall{Version: keys.Version + 1} // signatures of another version are worthless
+	}
+	if err := x.sign(ctx, external, i); err != nil {
+		return false, err
+	}
+	if !installed && x.payer == nil {
+		return false, output.Text(x.cmd, "%s: %d signatures for version %d\n", b.Name, len(call.Signatures),
+			call.Version)
+	}
+	if !installed {
+		err := x.sendToContract(ctx, external, i)
+		if evm.Refused(err, "TooEarly") {
+			return false, output.Text(x.cmd, "%s: still waits for the delay, see `bridge waiting`\n", b.Name)
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+	return x.report(ctx, external, i)
+}
+
+func (x *rotation) isInstalled(i int, keys evm.Keys) bool {
+	version := x.file.Calls[i].Version
+	return version > 0 && keys.Version >= version && keys.Hash == x.file.hash(i)
+}
+
+// sign adds the signatures for bridge i. For a new bridge it first verifies the contract (PROTOCOL B21).
+func (x *rotation) sign(ctx context.Context, external *evm.Client, i int) error {
+	m := x.file.message()
+	call := &m.Calls[i]
+	if b := &m.Bridges[i]; call.Version == 1 && len(x.signers) > 0 {
+		at, err := external.CheckDeployment(ctx, b.Contract, ethwire.Hash(x.file.DeployedBy), m.Sets(i))
+		if err != nil {
+			return fmt.Errorf("the new contract: %w", err)
+		}
+		if at != b.Start {
+			return fmt.Errorf("the new contract is in block %d, and start is %d", at, b.Start)
+		}
+	}
+	for _, key := range x.signers {
+		if s := block.Signature(key.Sign(m.Digest(x.genesis.ChainID, i))); !slices.Contains(call.Signatures, s) {
+			call.Signatures = append(call.Signatures, s)
+		}
+	}
+	return nil
+}
+
+// sendToContract announces or installs the sets of bridge i.
+func (x *rotation) sendToContract(ctx context.Context, external *evm.Client, i int) error {
+	m := x.file.message()
+	signatures, err := sortSignatures(m.Digest(x.genesis.ChainID, i), m.Calls[i].Signatures)
+	if err != nil {
+		return err
+	}
+	call := ledger.SignedConfigureCall{Sets: m.Sets(i), Signatures: signatures}
+	_, err = external.Call(ctx, contract.Configure(&call))
+	return err
+}
+
+// report prints what the contract of bridge i has done with the sets. It reports whether they are installed.
+func (x *rotation) report(ctx context.Context, external *evm.Client, i int) (installed bool, err error) {
+	keys, err := external.Keys(ctx)
+	if err != nil {
+		return false, err
+	}
+	g, err := external.GuardState(ctx)
+	if err != nil {
+		return false, err
+	}
+	installed = x.isInstalled(i, keys)
+	text := fmt.Sprintf("installed as version %d", x.file.Calls[i].Version)
+	switch {
+	case !installed:
+		text = "announced; repeat the command after " + formatTime(g.KeysAt)
+		if g.Paused() && g.PausedUntil <= g.KeysAt {
+			text += ", but THE PAUSE ENDS BEFORE THAT: renew it with all three groups"
+		}
+	case g.KeysAt != 0: // a file that has been used up takes nothing back
+		text += ", but OTHER KEYS WAIT: see `bridge waiting`"
+	}
+	return installed, output.Text(x.cmd, "%s: %s\n", x.file.Bridges[i].Name, text)
+}
+
+func (r *rotateFlags) sendToChain(cmd *cobra.Command, p *command.Program, f *setsFile) error {
+	key, err := p.LoadAccountKey(r.sender)
+	if err != nil {
+		return err
+	}
+	text, err := json.Marshal(f.message())
+	if err != nil {
+		return err
+	}
+	ctx, c, done, err := r.api.Open(cmd.Context())
+	if err != nil {
+		return err
+	}
+	defer done()
+	receipt, err := c.NewSender(key).Send(ctx, text)
+	if err != nil {
+		return fmt.Errorf("send the change to the chain: %w", err)
+	}
+	return output.Text(cmd, "the chain has the change in block %d: use --changed %s from now on\n", receipt.Height,
+		r.sets)
+}
