@@ -1,6 +1,7 @@
 package evmtest
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/big"
@@ -81,6 +82,8 @@ func TestStopATheft(t *testing.T) {
 		r.skip(40 * time.Hour) // the owners are slow
 		x.react()
 		r.direct("pause", r.members()...)
+		r.announce(r.members())
+		x.react()
 		keys, restart := r.newPayers()
 		file := r.announce(r.members(), "--keys", keys)
 		x.react()
@@ -104,6 +107,58 @@ func TestStopATheft(t *testing.T) {
 			t.Errorf("the thief has %s", stolen)
 		}
 		r.replaceContract()
+	})
+}
+
+// A routine change is waiting, so the listeners' signature of it is public. With that a thief has all three groups for
+// those sets, and could install them just before the rescue, which would use up its version.
+func TestOldSignatureDoesNotCancelTheRescue(t *testing.T) {
+	l := newLab(t, Current, nil)
+	present := l.limited()
+	routine, rescue := present, present
+	routine.PayGas++
+	rescue.Processor = user.Address()
+	l.holds("the routine change", contract.Configure(l.rotation(2, routine, processor, listeners[0], listeners[1])))
+	l.accepts("pause", l.guard(ledger.EmergencyPause, listeners[:2]...))
+	l.accepts("no change", contract.Configure(l.rotation(2, present, allGroups...)))
+	wanted := contract.Configure(l.rotation(3, rescue, allGroups...))
+	l.holds("the rescue", wanted)
+	l.skip(delay)
+	l.refuses("the old change", "BadSignatures", 0, contract.Configure(l.rotation(2, routine, allGroups...)))
+	if l.accepts("the rescue after the delay", wanted) == nil {
+		t.Error("the keys wait again")
+	}
+}
+
+// Lying listeners report that their own withdrawal has returned, and keep its signed call. After the resolution that is
+// a shortfall, so they cannot have both the credit and the payment.
+func TestInventedReturn(t *testing.T) {
+	r := newRaid(t, startNode(t, Current), 1)
+	r.play(func() {
+		r.credit(stranger, 100)
+		r.direct("pause", r.listener)
+		r.withdraw(stranger, fresh, 100)
+		r.listener.Kill()
+		b := r.bridge()
+		lie, err := json.Marshal(ledger.AttestMessage{Bridge: "eth", Events: []ledger.Event{{
+			ID: b.Events + 1, At: b.At, Kind: ledger.KindDone, Withdrawal: 1, To: fresh, Amount: chain.NewAmount(100),
+			Payer: fresh,
+		}}})
+		r.check(err)
+		_, err = r.api.NewSender(r.key(r.listener)).Send(t.Context(), lie)
+		r.check(err)
+		r.await(1, api.WithdrawalReturned)
+		r.skip(49 * time.Hour)
+		r.resolve(0)
+		if !r.bridge().Stopped {
+			t.Fatal("the returned credit causes no shortfall")
+		}
+		r.start(r.honest, r.listener)
+		r.resolve(1, inAccount(stranger, 100))
+		r.await(1, api.WithdrawalPaid)
+		if paid := r.balance(ether, fresh); paid != "100" {
+			t.Errorf("the thief has %s", paid)
+		}
 	})
 }
 

@@ -201,10 +201,13 @@ func (ex *execution) endWithdrawal(b *Config, p *Progress, e *Event) error {
 	}
 	funds := p.funds(b, w.Token)
 	funds.Open = minus(funds.Open, w.Amount)
+	if err := ex.keepEnded(b, e, *w); err != nil {
+		return err
+	}
 	if paid {
 		funds.Returned = 0
 		ex.Emit(EventPaid, w.eventFields(b))
-		return ex.keepPaid(b, e, w)
+		return nil
 	}
 	funds.Returned++
 	return ex.credit(b, EventReturned, w.eventFields(b), w.Token)

@@ -149,27 +149,28 @@ func (ex *execution) dropEvents(m *ResolveMessage, p *Progress) error {
 	return nil
 }
 
-// keepPaid keeps a paid withdrawal under the id of its event, for [execution.reopen].
-func (ex *execution) keepPaid(b *Config, e *Event, w *Withdrawal) error {
+// keepEnded keeps a paid or returned withdrawal under the id of its event, for [execution.reopen].
+func (ex *execution) keepEnded(b *Config, e *Event, w Withdrawal) error {
 	w.Approvals = nil
 	w.Fee = chain.Amount{} // the fee account pays it only once
 	value := append(binary.BigEndian.AppendUint64(nil, w.ID), w.encode()...)
-	return ex.Set(bridgeItemKey(b.Name, bridgePaid, e.ID), value)
+	return ex.Set(bridgeItemKey(b.Name, bridgeEnded, e.ID), value)
 }
 
-// reopen opens the withdrawal that a dropped event has paid, if there is one. Otherwise lying listeners could report
-// the payment of a user's withdrawal, and invent a deposit of the same amount without causing a shortfall.
+// reopen opens the withdrawal that a dropped event has ended, if there is one. Otherwise lying listeners could report
+// the payment of a user's withdrawal, and invent a deposit of the same amount without causing a shortfall. Or they
+// could report that their own withdrawal has returned, and still have the contract pay its signed call.
 func (ex *execution) reopen(b *Config, p *Progress, event uint64) error {
-	key := bridgeItemKey(b.Name, bridgePaid, event)
-	value, paid, err := ex.Get(key)
-	if !paid {
+	key := bridgeItemKey(b.Name, bridgeEnded, event)
+	value, ended, err := ex.Get(key)
+	if !ended {
 		return err
 	}
 	r := stateReader{data: value}
 	id := r.u64()
 	w, ok := b.decodeWithdrawal(id, r.data)
 	if !ok {
-		return ex.Fail(fmt.Errorf("%w: payment of event %d", chain.ErrBadState, event))
+		return ex.Fail(fmt.Errorf("%w: withdrawal of event %d", chain.ErrBadState, event))
 	}
 	funds := p.funds(b, w.Token)
 	funds.Open = plus(funds.Open, w.Amount)

@@ -25,7 +25,7 @@ const (
 	bridgeEvents       = "/e/" // pending events
 	bridgeWithdrawals  = "/w/" // open withdrawals
 	bridgeHistory      = "/h/" // the progress after each event
-	bridgePaid         = "/p/" // the withdrawal that an event has paid
+	bridgeEnded        = "/p/" // the withdrawal that an event has paid or returned
 	bridgeResolveVotes = "/r/"
 	bridgeUsed         = "/u/" // numbers that the contract has used without an open withdrawal
 )

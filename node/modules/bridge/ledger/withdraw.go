@@ -20,7 +20,7 @@ const (
 	EventSurplus    = "bridge.surplus"    // the contract holds an amount that no account can receive
 	EventRotated    = "bridge.rotated"    // a bridge has new keys or settings
 	EventResolved   = "bridge.resolved"   // all three groups have decided a resolution
-	EventReopened   = "bridge.reopened"   // a resolution has dropped the payment of a withdrawal
+	EventReopened   = "bridge.reopened"   // a resolution has dropped the end of a withdrawal
 	EventReduced    = "bridge.reduced"    // a resolution has left this amount of an open withdrawal
 )
 
