@@ -27,7 +27,8 @@ which a change takes effect:
 - *reload*: 'baton reload' applies the change to the running node.
 - *restart*: the change takes effect at the next start.
 
-'baton config get KEY' prints a value, and 'baton config set KEY VALUE' changes it. An environment
+'baton config get KEY' prints a value, and 'baton config set KEY VALUE' changes it. Of a URL
+that may have a password or an API key, 'get' prints only the host: copy those from the file. An environment
 variable overrides the file: 'BATON_API_LISTEN' is 'api.listen'. A list of objects is one value for
 both. A duration is a text such as '"150ms"' or '"24h"'. A relative path begins at the directory of
 'config.json'. An unknown key is an error, and so is a variable 'BATON_API_…' or 'BATON_KEYS_…' that

@@ -3,6 +3,7 @@ package settings
 import (
 	"fmt"
 	"net/netip"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,10 +19,37 @@ type FieldError struct {
 
 // Error returns the field, its value and the valid values on one line.
 func (e *FieldError) Error() string {
-	if s, ok := e.Value.(string); ok {
-		return fmt.Sprintf("%s is %q: want %s", e.Field, s, e.Want)
+	value := fmt.Sprint(e.Value)
+	switch e.Value.(type) {
+	case string, []string:
+		value = fmt.Sprintf("%q", e.Value)
 	}
-	return fmt.Sprintf("%s is %v: want %s", e.Field, e.Value, e.Want)
+	return fmt.Sprintf("%s is %s: want %s", e.Field, HideURLSecrets(value), e.Want)
+}
+
+// quotedURL matches a URL up to the end of the quoted string that contains it. A user with a password counts as its
+// beginning, too.
+var quotedURL = regexp.MustCompile(`(\w+://|\w+:[^"\\\s,/@]+@)(?:[^"\\]|\\.)*`)
+
+// HideURLSecrets returns a text with quoted strings, such as JSON, without the parts of their URLs that may be a
+// password or an API key: the user, the query, and the path unless that names a database or a bucket's
+// prefix. A URL that loses a part is not valid any more, so no config check accepts it.
+func HideURLSecrets(text string) string {
+	return quotedURL.ReplaceAllStringFunc(text, func(whole string) string {
+		u, err := url.Parse(strings.TrimSuffix(whole, ":*")) // any port, in api.origins
+		if err == nil && u.Host == "" && u.Opaque == "" && u.User == nil && u.RawQuery == "" {
+			return whole // a local path
+		}
+		// A password with a slash or a question mark would look like a host and a path.
+		if err != nil || u.Host == "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
+			return "(a hidden URL)"
+		}
+		harmlessPath := strings.Trim(u.Path, "/") == "" || u.Scheme == "s3" || strings.HasPrefix(u.Scheme, "postgres")
+		if harmlessPath && u.User == nil && u.RawQuery == "" && u.Fragment == "" {
+			return whole
+		}
+		return u.Scheme + "://" + u.Host + " (the rest is hidden)"
+	})
 }
 
 // Problems collects field errors.

@@ -181,6 +181,9 @@ func checkScalar(typ reflect.Type, tok json.Token) error {
 	}
 	if !ok {
 		if text, isText := tok.(string); isText {
+			if strings.ContainsAny(text, "/@") { // a URL may have a password or an API key
+				return fmt.Errorf("want %s, got a text", TypeName(typ))
+			}
 			return fmt.Errorf("want %s, got the text %q", TypeName(typ), text)
 		}
 		return fmt.Errorf("want %s, got %v", TypeName(typ), tok)

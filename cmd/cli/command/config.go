@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 func newConfigCheckCmd(p *Program) *cobra.Command {
@@ -63,20 +64,24 @@ func newConfigGetCmd(p *Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "get [KEY]", Short: "Print a setting, or all settings", Args: cobra.MaximumNArgs(1),
 		Long: "get prints the value that the node would use at its next start: that of an environment variable,\n" +
-			"of the file, or the default. A text has no quotes. Lists and sections are JSON.",
+			"of the file, or the default. A text has no quotes. Lists and sections are JSON. A URL that may\n" +
+			"have a password or an API key shows only its host.",
 		Example: "  baton config get api.listen",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := p.Load(file)
 			if err != nil {
 				return err
 			}
+			var value json.RawMessage
 			if len(args) == 0 {
-				return output.JSON(cmd, c)
+				value, err = json.Marshal(c)
+			} else {
+				value, err = c.Get(args[0])
 			}
-			value, err := c.Get(args[0])
 			if err != nil {
 				return p.explainKey(err)
 			}
+			value = json.RawMessage(settings.HideURLSecrets(string(value)))
 			var text string
 			if asJSON || json.Unmarshal(value, &text) != nil {
 				return output.JSON(cmd, value)

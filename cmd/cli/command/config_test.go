@@ -1,8 +1,10 @@
 package command
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
@@ -27,6 +29,25 @@ func TestConfigGetAndSet(t *testing.T) {
 	clitest.MustHave(t, good(t, config("set", "log.level", "warn")...), "BATON_LOG_LEVEL overrides log.level")
 	clitest.MustHave(t, good(t, config("check", "--local")...), "BATON_LOG_LEVEL overrides log.level",
 		"BATON_LOGLEVEL matches no key")
+}
+
+func TestNoOutputHasTheSecretOfAURL(t *testing.T) {
+	const url = `http://me:SE/C"RET@node:1/SECRET?key=SECRET&SECRET`
+	_, conf := cluster(t)
+	t.Setenv("BATON_APP", fmt.Sprintf(`{"feed": %q, "database": "postgres://node/db?password=SECRET"}`, url))
+	for _, out := range []string{
+		good(t, "config", "get", "--config", conf), good(t, "config", "get", "app", "--config", conf),
+		refused(t, "config", "set", "sync.sources", url, "--config", conf),
+		refused(t, "config", "set", "upstream", url, "--config", conf),
+		refused(t, "config", "set", "api.indexers", "https://node/SECRET?", "api.origins", url, "--config", conf),
+		refused(t, "block", "show", "1", "--api", "http://me:SECRET@127.0.0.1:1"),
+	} {
+		if strings.Contains(out, "RET") || !strings.Contains(out, "hidden") && !strings.Contains(out, "API address") {
+			t.Error(out)
+		}
+	}
+	good(t, "config", "set", "sync.sources", "http://node:7003/", "--config", conf)
+	clitest.MustHave(t, good(t, "config", "get", "sync.sources", "--config", conf), `"http://node:7003/"`)
 }
 
 func TestLinkToMissingVolume(t *testing.T) {

@@ -72,7 +72,8 @@ func parseURL(text string) (bucket, prefix string, err error) {
 	prefix = strings.Trim(prefix, "/")
 	if !ok || !bucketPattern.MatchString(bucket) || strings.Contains(bucket, "..") || len(prefix) > maxPrefixBytes ||
 		!prefixPattern.MatchString(prefix) || strings.Contains(prefix, "//") {
-		return "", "", fmt.Errorf("%.200q: must be s3://BUCKET or s3://BUCKET/PREFIX", text)
+		return "", "", fmt.Errorf("%s: must be s3://BUCKET or s3://BUCKET/PREFIX",
+			settings.HideURLSecrets(fmt.Sprintf("%.200q", text)))
 	}
 	for part := range strings.SplitSeq(prefix, "/") {
 		if part == "." || part == ".." {
