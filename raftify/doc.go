@@ -68,10 +68,13 @@
 //
 // If the [Config.Expect] first instances all start with empty directories, they bootstrap a new cluster, and log a
 // warning. Its register is empty. Its tokens begin at the time of the clock. They are above those of the old cluster if
-// the clocks were right at both bootstraps, and the old cluster had fewer than ten elections a second on average.
+// the clocks were right at each start, and the old cluster had fewer than ten elections a second on average.
 //
-// Tokens do go back if a clock was far ahead at the old bootstrap, or if you return to the old directories, whose disks
-// were only not mounted. Then stop all instances, wait for their last requests, and reset the receivers' tokens.
+// A return to the old directories, whose disks were only not mounted, works in the same way: an instance campaigns with
+// a term that is at least the time of its start. So restart all instances for it. The register has its old value then.
+//
+// Tokens do go back in a new cluster if a clock was far ahead at any start of the old one. Then stop all instances,
+// wait for their last requests, and reset the receivers' tokens.
 //
 // The instances listen for one election timeout first, and do not bootstrap if a message of the old cluster reaches
 // any of them by then. If none does, because of a cut network or new addresses, and the old cluster still has a

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -268,6 +269,59 @@ func TestLostVotes(t *testing.T) {
 		c.loseDisks(c.ids...)
 		c.active()
 		c.wantLog("a new cluster begins")
+	})
+}
+
+// TestTokensGrowWhenTheDisksReturn: all instances start once without their volumes. The cluster checks each token.
+func TestTokensGrowWhenTheDisksReturn(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		for _, dir := range []string{c.dir, t.TempDir(), c.dir} {
+			c.dir = dir
+			c.start(work, c.ids...)
+			c.active()
+			c.after(settle)
+			c.close(c.ids...)
+			c.after(time.Second)
+		}
+	})
+}
+
+// TestIsLeader: a leader whose owner loop is held up still has that state when another node leads. It has no lease.
+func TestIsLeader(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		c.start(work, c.ids...)
+		old := c.nodes[c.active()]
+		if !old.IsLeader() {
+			t.Fatal("the node that runs the job does not lead")
+		}
+		resume := make(chan struct{})
+		defer close(resume)
+		old.driver.Post(func(core.Instant, *core.Core) { <-resume })
+		leads := func(id string) bool { return c.nodes[id].IsLeader() }
+		c.await("another node leads", func() bool { return slices.ContainsFunc(c.others(old.Status().ID), leads) })
+		if state := old.Status().State; state != "leader" || old.IsLeader() {
+			t.Errorf("the old leader has the state %s, and IsLeader is %t", state, old.IsLeader())
+		}
+	})
+}
+
+// TestTransferSkipsNoTerm: the voters would refuse a later term until their stickiness has ended.
+func TestTransferSkipsNoTerm(t *testing.T) {
+	inCluster(t, "abc", func(t *testing.T, c *cluster) {
+		c.start(work, c.ids...)
+		old := c.active()
+		c.after(settle)
+		next := c.others(old)[0]
+		c.close(next)
+		c.start(work, next) // its clock is many terms ahead now
+		c.after(settle)
+		term := c.nodes[old].Status().Term
+		if err := c.nodes[old].driver.Transfer(t.Context(), core.NodeID(next)); err != nil {
+			t.Fatal(err)
+		}
+		if active := c.active(); active != next || c.nodes[next].Status().Term != term+1 {
+			t.Errorf("%s leads in term %d, after term %d", active, c.nodes[next].Status().Term, term)
+		}
 	})
 }
 

@@ -10,14 +10,13 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // warnEvery is the time between two warnings about a lasting problem.
 const warnEvery = 5 * time.Second
 
-// Status is a node's view of the cluster. It may be outdated when it is read, so it gives no right to act: only a
-// [Leadership] does.
+// Status is a node's view of the cluster. It may be outdated when it is read, so it gives no right to act: State
+// can be "leader" on two nodes at once. Use [Node.IsLeader] or a [Leadership] for that.
 type Status struct {
 	ID         string   `json:"id"`
 	State      string   `json:"state"`       // leader, follower, pre_candidate, candidate, or learner (has no vote)
@@ -51,6 +50,15 @@ func (n *Node) Status() Status {
 	return s
 }
 
+// IsLeader reports whether this node leads under a valid lease at the moment of the call. That is never true on two
+// nodes at once, under the assumptions of the package's documentation. Call it directly before each effect, for example
+// in a callback that has no job's context. It does not wait.
+//
+// The process may be paused after the call, so an effect that must never happen twice needs a token or the register.
+// A node on which [Node.Run] is not running campaigns last, which delays a failover by seconds. So run a job all the
+// same, if only one that waits for the end of its context.
+func (n *Node) IsLeader() bool { return n.driver.Leading() }
+
 // OnLeader calls f with the id of the current leader, and again after each change, until the node is closed. The id is
 // "" while no leader is known. Use it to forward requests, and use [Node.Run] to act as the leader.
 //
@@ -78,8 +86,8 @@ func (n *Node) OnLeader(f func(id string)) {
 func (n *Node) warnAtBootstrap(e core.Event) {
 	if e.Kind == core.EventBootstrapped {
 		n.log.Warn("a new cluster begins, with an empty register and with tokens from the clock. "+
-			"Unless this is the first start, all directories were lost. If they return, so do their lower tokens",
-			"id", n.driver.ID(), "tokens_above", uint64(e.Term)*driver.TokensPerTerm)
+			"Unless this is the first start, all directories were lost, or their disks are not mounted",
+			"id", n.driver.ID())
 	}
 }
 

@@ -2,7 +2,6 @@ package core
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -253,10 +252,9 @@ func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	c.hs.Cfg.Register = cfg.Register
 	c.dirty = true
 	c.noteMembers(now, old)
-	// The configuration proves that term CTerm has had a leader, so this node moves to that term. The first
-	// configuration has no CTerm, and FirstTerm takes its place (R26.4).
-	if term := cmp.Or(cfg.Version.CTerm, c.opt.FirstTerm); term > c.hs.Term {
-		c.setTerm(now, term, "configuration of a higher term")
+	// The configuration proves that term CTerm has had a leader, so this node moves to that term.
+	if cfg.Version.CTerm > c.hs.Term {
+		c.setTerm(now, cfg.Version.CTerm, "configuration of a higher term")
 	}
 	// This node must not vote in a term that has a leader already. That leader may have changed the voters since its
 	// election, so a second candidate could find a majority that shares no voter with the first one (R15).

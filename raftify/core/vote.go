@@ -178,7 +178,11 @@ func (c *Core) campaign(now Instant, transferOf Term) {
 	if c.sticky(now) && !isTransfer {
 		return
 	}
-	c.setTerm(now, c.hs.Term+1, "campaigning")
+	term := c.hs.Term + 1
+	if !isTransfer { // the voters end their stickiness only for the very next term (R22)
+		term = max(term, c.opt.MinTerm)
+	}
+	c.setTerm(now, term, "campaigning")
 	c.setVote(Vote{Kind: VoteFor, ID: c.hs.ID})
 	c.nextWrite.ownVote = c.hs.Term
 	c.role = RoleCandidate

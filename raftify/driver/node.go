@@ -64,8 +64,8 @@ type Options struct {
 	PeerKey func(core.NodeID) ed25519.PublicKey
 	// AwaitPermission is core.Options.AwaitPermission.
 	AwaitPermission bool
-	// FirstTerm is core.Options.FirstTerm. With UnixNano / TokensPerTerm, tokens also grow across bootstraps.
-	FirstTerm core.Term
+	// MinTerm is core.Options.MinTerm. With UnixNano / TokensPerTerm, tokens also grow across bootstraps.
+	MinTerm core.Term
 	// PeerInfo is core.Options.PeerInfo. The map must not change. May be nil.
 	PeerInfo map[core.NodeID]string
 	// OnJoinAnswer is called in the owner loop with the configuration in the answer to this node's Join. The node may
@@ -177,7 +177,7 @@ func New(opt Options) (*Node, error) {
 		NeverBootstrap: cfg.NeverBootstrap, PeerInfo: opt.PeerInfo, AwaitPermission: opt.AwaitPermission,
 		Membership: &core.Membership{DemoteAfter: cfg.DemoteAfter, MaxVoters: cfg.maxVoters(hs.Cfg)},
 		Timing:     n.timing, Hook: opt.Hook, Rand: opt.Rand, Now: now,
-		Sign: signer(opt.NodeKey), ChangeRegister: opt.ChangeRegister, FirstTerm: opt.FirstTerm,
+		Sign: signer(opt.NodeKey), ChangeRegister: opt.ChangeRegister, MinTerm: opt.MinTerm,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("election core: %w", err)

@@ -21,8 +21,8 @@ type Config struct {
 	Stopped bool
 	// > 0: all directories are empty, and this many nodes form the cluster; 0: all are voters of a first configuration
 	Expect int
-	// FirstTerms draws core.Options.FirstTerm at each start, as from wrong clocks.
-	FirstTerms bool
+	// MinTerms draws core.Options.MinTerm at each start, as from wrong clocks.
+	MinTerms bool
 	// Voters is the number of nodes in the first configuration. The others have empty directories. It needs Membership.
 	// 0: all nodes.
 	Voters int

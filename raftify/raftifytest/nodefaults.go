@@ -27,16 +27,16 @@ func (c *Cluster) Start(id core.NodeID) {
 	if c.cfg.NoNodeKeys {
 		sign = nil
 	}
-	var firstTerm core.Term
-	if c.cfg.FirstTerms {
-		firstTerm = core.Term(c.Rand.IntN(20))
+	var minTerm core.Term
+	if c.cfg.MinTerms {
+		minTerm = n.durable.Term + core.Term(c.Rand.IntN(50))
 	}
 	c.Checker.Started(n.durable)
 	k, err := core.New(core.Options{
 		State: n.durable, Session: c.Rand.Uint64(), Addr: cmp.Or(n.addr, addr(id)), Peers: peers, Expect: c.cfg.Expect,
 		Membership: c.cfg.Membership,
 		Timing:     cmp.Or(c.cfg.Timings[id], c.timing), Hook: n.App.Open(n.now()), Rand: c.Rand.Int64N, Now: n.now(),
-		Sign: sign, ChangeRegister: changeRegister, FirstTerm: firstTerm,
+		Sign: sign, ChangeRegister: changeRegister, MinTerm: minTerm,
 	})
 	if err != nil {
 		panic(fmt.Sprintf("raftifytest: %v", err))

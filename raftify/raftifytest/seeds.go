@@ -28,8 +28,8 @@ func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, e
 	}
 	if r.Chance(0.3) {
 		cfg.Expect = cfg.Nodes
-		cfg.FirstTerms = seed%2 == 0
 	}
+	cfg.MinTerms = seed%2 == 0
 	if cfg.Expect == 0 && r.Chance(0.5) { // automatic changes of the membership
 		cfg.Membership = &core.Membership{MaxVoters: 3 + 2*r.IntN(2)}
 		if r.Chance(0.5) {
