@@ -5,25 +5,19 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/cometbft/cometbft/types"
+	"github.com/cometbft/cometbft/crypto"
 
 	"github.com/baton-ha/baton/cmd/validator/signstate"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
 const (
-	rpcTime      = 5 * time.Second
-	rpcPoll      = 200 * time.Millisecond
-	maxRPCAnswer = 32 << 20
-	// maxRPCPart limits a commit, and the evidence of a block. Both grow when they are decoded.
-	maxRPCPart = 4 << 20
+	rpcPoll = 200 * time.Millisecond
 	// maxLag is how many heights a node that follows the chain may be behind.
 	maxLag = 20
 	// maxCommits is how many commits are searched for a signature. An older file is refused anyway (M10).
@@ -46,19 +40,31 @@ var (
 // together with an old file it can cause a double sign.
 type chainReader struct {
 	chain   string
-	address string // of the validator, in hex
-	urls    []string
-	tips    []tip // of the last look
-	dropped error // why nodes were taken out of urls, or nil
+	address crypto.Address // of the validator
+	nodes   []rpc
+	dropped error // why some were taken out of nodes, or nil
 }
 
-func newChainReader(c chainConfig, more []string) *chainReader {
-	return &chainReader{chain: c.ID, address: c.key.PubKey().Address().String(), urls: append(more, c.RPC...)}
+// newChainReader returns a reader of the URLs of --rpc, and of the first rpc of the config. The others of the config
+// are for the watch, which trusts none, so they may be strangers (M11).
+func newChainReader(c chainConfig, urls []string) (*chainReader, error) {
+	r := &chainReader{chain: c.ID, address: c.key.PubKey().Address()}
+	for _, text := range urls {
+		node, err := parseRPC(text)
+		if err != nil {
+			return nil, fmt.Errorf("--rpc %w", err)
+		}
+		r.nodes = append(r.nodes, node)
+	}
+	if len(c.rpcs) > 0 {
+		r.nodes = append(r.nodes, c.rpcs[0])
+	}
+	return r, nil
 }
 
 // tip is the state of one node.
 type tip struct {
-	url       string
+	node      rpc
 	earliest  int64 // the first block that the node has
 	block     int64
 	blockTime time.Time
@@ -113,13 +119,8 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 	}
 	if s.Fresh == 0 && r.dropped != nil {
 		return nil, fmt.Errorf("--halted needs an answer from every node, because one may have the only copy of a "+
-			"vote, or see new blocks. Start it, or take it out of --rpc and the config if it is lost: %w", r.dropped)
-	}
-	for _, t := range r.tips {
-		if t.blockTime.After(start) && last.now.Height-t.now.Height > maxLag {
-			return nil, fmt.Errorf("one RPC is false: %s is at height %d, and %s has new blocks at %d. Leave it out",
-				last.url, last.now.Height, t.url, t.block)
-		}
+			"vote, or see new blocks. Start it. If it is lost, take it out of --rpc, or of the first place in the "+
+			"config's rpc: %w", r.dropped)
 	}
 	if from < 0 || from > first.block {
 		from = first.block
@@ -136,11 +137,10 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 func (r *chainReader) look(ctx context.Context) (tip, error) {
 	var best tip
 	var vote signstate.Place
-	var answered []string
+	var answered []rpc
 	var errs []error
-	r.tips = nil
-	for _, url := range r.urls {
-		t, err := r.tipOf(ctx, url)
+	for _, node := range r.nodes {
+		t, err := r.tipOf(ctx, node)
 		if errors.Is(err, errOtherChain) {
 			return tip{}, err
 		}
@@ -148,8 +148,7 @@ func (r *chainReader) look(ctx context.Context) (tip, error) {
 			errs = append(errs, err)
 			continue
 		}
-		answered = append(answered, url)
-		r.tips = append(r.tips, t)
+		answered = append(answered, node)
 		vote = signstate.Later(vote, t.vote)
 		if t.now.Compare(best.now) >= 0 {
 			best = t
@@ -158,7 +157,7 @@ func (r *chainReader) look(ctx context.Context) (tip, error) {
 	if len(answered) == 0 {
 		return tip{}, errors.Join(errNoRPC, errors.Join(errs...))
 	}
-	r.urls = answered
+	r.nodes = answered
 	r.dropped = errors.Join(append(errs, r.dropped)...)
 	best.vote = vote
 	return best, nil
@@ -167,59 +166,41 @@ func (r *chainReader) look(ctx context.Context) (tip, error) {
 // votePattern matches a vote in /consensus_state: the beginning of the address, height, round and kind.
 var votePattern = regexp.MustCompile(`Vote\{\d+:([0-9A-F]{12}) (\d+)/(\d+)/\w+\((Prevote|Precommit)\)`)
 
-// syncInfo describes the blocks of a node. Its heights are zero before the first block.
-type syncInfo struct {
-	Earliest     int64     `json:"earliest_block_height,string"`
-	EarliestTime time.Time `json:"earliest_block_time"`
-	Height       int64     `json:"latest_block_height,string"`
-	Time         time.Time `json:"latest_block_time"`
-	CatchingUp   bool      `json:"catching_up"`
-}
-
-// readSync returns errOtherChain for a node with another chain id.
-func readSync(ctx context.Context, url, chain string) (syncInfo, error) {
-	var status struct {
-		Node struct{ Network string } `json:"node_info"`
-		Sync syncInfo                 `json:"sync_info"`
-	}
-	err := callRPC(ctx, url, "status", &status)
-	if err == nil && status.Node.Network != chain {
-		err = fmt.Errorf("%w: %s has the chain %.60q, not %q", errOtherChain, url, status.Node.Network, chain)
-	}
-	return status.Sync, err
-}
-
-func (r *chainReader) tipOf(ctx context.Context, url string) (tip, error) {
-	node, err := readSync(ctx, url, r.chain)
+func (r *chainReader) tipOf(ctx context.Context, node rpc) (tip, error) {
+	blocks, err := node.readSync(ctx, r.chain)
 	if err != nil {
 		return tip{}, err
 	}
-	if node.CatchingUp {
-		return tip{}, fmt.Errorf("%s is catching up, at block %d", url, node.Height)
+	if blocks.CatchingUp {
+		return tip{}, fmt.Errorf("%v is catching up, at block %d", node, blocks.Height)
 	}
-	var consensus struct {
+	body, err := node.get(ctx, "consensus_state", 0, maxConsensusAnswer)
+	if err != nil {
+		return tip{}, err
+	}
+	consensus, err := decodeResult[struct {
 		State struct {
 			Place string          `json:"height/round/step"`
 			Votes json.RawMessage `json:"height_vote_set"`
 		} `json:"round_state"`
+	}](body)
+	t := tip{node: node, earliest: blocks.Earliest, block: blocks.Height, blockTime: blocks.Time}
+	if err == nil {
+		_, err = fmt.Sscanf(consensus.State.Place, "%d/%d/", &t.now.Height, &t.now.Round)
 	}
-	if err := callRPC(ctx, url, "consensus_state", &consensus); err != nil {
-		return tip{}, err
-	}
-	t := tip{url: url, earliest: node.Earliest, block: node.Height, blockTime: node.Time}
-	if _, err := fmt.Sscanf(consensus.State.Place, "%d/%d/", &t.now.Height, &t.now.Round); err != nil {
-		return tip{}, fmt.Errorf("%s/consensus_state: %w", url, err)
+	if err != nil {
+		return tip{}, fmt.Errorf("/consensus_state of %v: %w", node, err)
 	}
 	// The consensus is behind the blocks during a commit, and behind a proxy that has a cache or several nodes.
 	t.now = signstate.Later(t.now, signstate.Place{Height: t.block + 1})
 	for _, m := range votePattern.FindAllStringSubmatch(string(consensus.State.Votes), -1) {
-		if !strings.HasPrefix(r.address, m[1]) {
+		if !strings.HasPrefix(r.address.String(), m[1]) {
 			continue
 		}
 		height, badHeight := strconv.ParseInt(m[2], 10, 64)
 		round, badRound := strconv.ParseInt(m[3], 10, 32)
 		if err := errors.Join(badHeight, badRound); err != nil {
-			return tip{}, fmt.Errorf("%s/consensus_state: %w", url, err)
+			return tip{}, fmt.Errorf("/consensus_state of %v: %w", node, err)
 		}
 		vote := signstate.Place{Height: height, Round: int32(round), Step: signstate.Prevote}
 		if m[4] == "Precommit" {
@@ -233,56 +214,13 @@ func (r *chainReader) tipOf(ctx context.Context, url string) (tip, error) {
 // newestPrecommit returns the validator's newest precommit in the node's commits from a height on, or zero.
 func (r *chainReader) newestPrecommit(ctx context.Context, t tip, from int64) (signstate.Place, error) {
 	for height := t.block; height >= max(from, t.earliest, t.block-maxCommits, 1); height-- {
-		signed, err := readCommit(ctx, t.url, height)
+		vote, _, err := t.node.readPrecommit(ctx, height, r.address)
 		if err != nil {
 			return signstate.Place{}, err
 		}
-		for _, s := range signed.Commit.Signatures {
-			if s.ValidatorAddress.String() == r.address { // an absent vote has no address
-				return signstate.Place{Height: height, Round: signed.Commit.Round, Step: signstate.Precommit}, nil
-			}
+		if vote != nil {
+			return signstate.Place{Height: height, Round: vote.Round, Step: signstate.Precommit}, nil
 		}
 	}
 	return signstate.Place{}, nil
-}
-
-// readCommit returns the commit of a height, and its header if the node has sent one.
-func readCommit(ctx context.Context, url string, height int64) (signed types.SignedHeader, err error) {
-	var answer struct {
-		Signed json.RawMessage `json:"signed_header"`
-	}
-	if err := callRPC(ctx, url, fmt.Sprintf("commit?height=%d", height), &answer); err != nil {
-		return signed, err
-	}
-	if err := decodePart(answer.Signed, &signed); err != nil || signed.Commit == nil || signed.Commit.Height != height {
-		return signed, errors.Join(fmt.Errorf("%s has no commit of height %d", url, height), err)
-	}
-	return signed, nil
-}
-
-func callRPC(ctx context.Context, url, call string, result any) error {
-	ctx, cancel := context.WithTimeout(ctx, rpcTime)
-	defer cancel()
-	url = strings.TrimSuffix(url, "/") + "/" + call
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return err
-	}
-	answer, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return err
-	}
-	defer answer.Body.Close() //nolint:errcheck // only read from
-	var body struct{ Result, Error json.RawMessage }
-	err = json.NewDecoder(io.LimitReader(answer.Body, maxRPCAnswer)).Decode(&body)
-	if err == nil && len(body.Result) == 0 {
-		err = fmt.Errorf("no result: %.200q", body.Error)
-	}
-	if err == nil {
-		err = json.Unmarshal(body.Result, result)
-	}
-	if err != nil {
-		return fmt.Errorf("%s: %q: %w", url, answer.Status, err)
-	}
-	return nil
 }

@@ -99,8 +99,7 @@ func (c *cluster) watchNodes(ctx context.Context, validators []*validator) {
 	reported := core.Fit
 	for now := range wait.Ticks(ctx, maxBehind/10, nil) {
 		fitness := core.Fit
-		state, err := signstate.Parse(c.node.Status().Cfg.Register)
-		if err != nil {
+		if _, err := signstate.Parse(c.node.Status().Cfg.Register); err != nil {
 			fitness = core.Unfit
 		}
 		for _, v := range validators {
@@ -111,7 +110,7 @@ func (c *cluster) watchNodes(ctx context.Context, validators []*validator) {
 			}
 			since, was := behind[v]
 			switch {
-			case place.Compare(v.latest()) <= 0, v.idle(state):
+			case place.Compare(v.latest()) <= 0:
 				delete(behind, v)
 			case !was:
 				behind[v] = now

@@ -8,10 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -51,7 +49,8 @@ type chainConfig struct {
 	Node string `json:"node"`
 	// Sentries are the addresses of further nodes. A node accepts one signer, so no other machine may list them.
 	Sentries []string `json:"sentries,omitempty"`
-	// RPC has the URLs at which the signer and an import read the chain, such as http://127.0.0.1:26657.
+	// RPC has the URLs at which the signer watches the chain, such as http://127.0.0.1:26657. An import trusts the
+	// first one.
 	RPC []string `json:"rpc,omitempty"`
 	// Key is the path of the validator's priv_validator_key.json, which all machines have.
 	Key string `json:"key"`
@@ -59,6 +58,7 @@ type chainConfig struct {
 	MaxSilence string `json:"max_silence,omitempty"`
 
 	nodes      []nodeAddress
+	rpcs       []rpc
 	key        crypto.PrivKey
 	maxSilence time.Duration
 }
@@ -117,14 +117,12 @@ func (c *config) complete(dir string) error {
 			add("chains[%d]: another chain has the same chain_id", i)
 		}
 		ids[ch.ID] = true
-		upgrade := slices.ContainsFunc(c.Chains[:i], func(o chainConfig) bool {
-			return o.Node == ch.Node && slices.Equal(o.Sentries, ch.Sentries)
-		})
 		for _, n := range ch.nodes {
-			if endpoints[n.endpoint] && !upgrade {
-				add("chains[%d]: the node at %s is listed twice; chains share all nodes or none", i, n.endpoint)
+			endpoint := strings.Replace(n.endpoint, "localhost:", "127.0.0.1:", 1)
+			if endpoints[endpoint] {
+				add("chains[%d]: the node at %s is listed twice; an address serves one chain id", i, n.endpoint)
 			}
-			endpoints[n.endpoint] = true
+			endpoints[endpoint] = true
 			if n.scheme == schemeNoise && c.NodeKey == "" {
 				add("chains[%d]: noise:// needs a node_key", i)
 			}
@@ -146,9 +144,11 @@ func (c *chainConfig) complete(dir string) (errs []error) {
 			c.nodes = append(c.nodes, n)
 		}
 	}
-	for _, text := range c.RPC {
-		if u, err := url.Parse(text); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-			add("rpc %q: must be a URL, such as http://127.0.0.1:26657", text)
+	for i, text := range c.RPC {
+		if r, err := parseRPC(text); err != nil {
+			add("rpc[%d]: %w", i, err)
+		} else {
+			c.rpcs = append(c.rpcs, r)
 		}
 	}
 	var err error

@@ -134,6 +134,7 @@ func TestConfig(t *testing.T) {
 		{`tcp://127`, `tcp://` + nodeID + `@127`, "cannot prove an id"},
 		{`tcp://127`, `noise://127`, "needs the id of the node"},
 		{`"rpc"`, `"sentries": ["tcp://127.0.0.1:26659"], "rpc"`, "listed twice"},
+		{`"chains": [`, `"chains": [{"chain_id": "next", "node": "tcp://localhost:26659"},`, "serves one chain id"},
 		{`"rpc"`, `"max_silence": "60", "rpc"`, "max_silence"},
 		{`"node.key"`, `""`, "node_key is missing"},
 		{`"node.key"`, `"empty.json"`, "64 hex digits"},

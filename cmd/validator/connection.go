@@ -1,12 +1,10 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,7 +35,7 @@ var errOtherChain = errors.New("wrong node")
 type connection struct {
 	addr     nodeAddress
 	identity ed25519.PrivateKey // of this signer; may be nil
-	signers  []*signer          // one for each chain id that the node may have
+	signer   *signer
 	log      zerolog.Logger
 
 	mu      sync.Mutex
@@ -71,9 +69,7 @@ func (c *connection) serve(ctx context.Context) {
 	}
 	for ctx.Err() == nil {
 		err := c.serveOnce(ctx)
-		for _, s := range c.signers {
-			s.setLatest(signstate.Place{})
-		}
+		c.signer.setLatest(signstate.Place{})
 		if old := c.swap(&c.down, err); ctx.Err() == nil && (old == nil || errors.Is(old, errNotDialed)) {
 			c.log.Warn().Err(err).Msg("no connection to the node; is it running, with this priv_validator_laddr?")
 		}
@@ -114,22 +110,21 @@ func (c *connection) serveOnce(ctx context.Context) error {
 // request.
 func (c *connection) answer(ctx context.Context, m *privval.Message) (*privval.Message, error) {
 	var answer privval.Message
-	var s *signer
 	var err error
 	switch r := m.Sum.(type) {
 	case *privval.Message_PingRequest:
 		answer.Sum = &privval.Message_PingResponse{PingResponse: &privval.PingResponse{}}
 	case *privval.Message_PubKeyRequest:
 		a := &privval.PubKeyResponse{}
-		if s, err = c.signerOf(r.PubKeyRequest.ChainId); err == nil {
-			a.PubKey, err = encoding.PubKeyToProto(s.key.PubKey())
+		if err = c.checkChain(r.PubKeyRequest.ChainId); err == nil {
+			a.PubKey, err = encoding.PubKeyToProto(c.signer.key.PubKey())
 		}
 		a.Error = remoteError(err)
 		answer.Sum = &privval.Message_PubKeyResponse{PubKeyResponse: a}
 	case *privval.Message_SignVoteRequest:
 		a := &privval.SignedVoteResponse{}
-		if s, err = c.signerOf(r.SignVoteRequest.ChainId); err == nil {
-			if err = s.signVote(ctx, r.SignVoteRequest.Vote); err == nil {
+		if err = c.checkChain(r.SignVoteRequest.ChainId); err == nil {
+			if err = c.signer.signVote(ctx, r.SignVoteRequest.Vote); err == nil {
 				a.Vote = *r.SignVoteRequest.Vote
 			}
 		}
@@ -137,8 +132,8 @@ func (c *connection) answer(ctx context.Context, m *privval.Message) (*privval.M
 		answer.Sum = &privval.Message_SignedVoteResponse{SignedVoteResponse: a}
 	case *privval.Message_SignProposalRequest:
 		a := &privval.SignedProposalResponse{}
-		if s, err = c.signerOf(r.SignProposalRequest.ChainId); err == nil {
-			if err = s.signProposal(ctx, r.SignProposalRequest.Proposal); err == nil {
+		if err = c.checkChain(r.SignProposalRequest.ChainId); err == nil {
+			if err = c.signer.signProposal(ctx, r.SignProposalRequest.Proposal); err == nil {
 				a.Proposal = *r.SignProposalRequest.Proposal
 			}
 		}
@@ -159,17 +154,15 @@ func (c *connection) answer(ctx context.Context, m *privval.Message) (*privval.M
 	return &answer, nil
 }
 
-func (c *connection) signerOf(chain string) (*signer, error) {
-	for _, s := range c.signers {
-		if s.chain == chain {
-			return s, nil
-		}
+// checkChain returns errOtherChain unless a request is for the chain of the config.
+func (c *connection) checkChain(chain string) error {
+	if chain == c.signer.chain {
+		return nil
 	}
-	first := c.signers[0]
 	err := fmt.Errorf("%w: the node has the chain %q, the config of its signer has %q", errOtherChain, chain,
-		first.chain)
-	first.report(err, 0)
-	return nil, err
+		c.signer.chain)
+	c.signer.report(err, 0)
+	return err
 }
 
 func remoteError(err error) *privval.RemoteSignerError {
@@ -182,8 +175,7 @@ func remoteError(err error) *privval.RemoteSignerError {
 // validator is this machine's part in one chain.
 type validator struct {
 	chainConfig
-	connections []*connection // shared with the chains that have the same nodes
-	signers     []*signer     // one for each connection
+	connections []*connection
 	watchers    []*watcher
 	memory      signstate.Memory
 	advanced    atomic.Pointer[time.Time] // when this machine has last seen a new place in the register
@@ -191,19 +183,8 @@ type validator struct {
 
 // latest returns the highest place among the last requests of the connected nodes.
 func (v *validator) latest() (p signstate.Place) {
-	for _, s := range v.signers {
-		p = signstate.Later(p, s.latest())
+	for _, c := range v.connections {
+		p = signstate.Later(p, c.signer.latest())
 	}
 	return p
-}
-
-// idle reports whether the nodes run another of their chain ids, before or after an upgrade. That is the one with the
-// last vote. Without votes it is the first one that is open.
-func (v *validator) idle(state signstate.State) bool {
-	running := slices.MaxFunc(v.connections[0].signers, func(x, y *signer) int {
-		a, _ := state.Find(x.chain)
-		b, _ := state.Find(y.chain)
-		return cmp.Or(cmp.Compare(a.LastVote, b.LastVote), cmp.Compare(one(a.Open()), one(b.Open())))
-	})
-	return running.chain != v.ID
 }

@@ -1,13 +1,11 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/cometbft/cometbft/libs/tempfile"
@@ -31,7 +29,7 @@ func exportCommand() *cobra.Command {
 		Short: "end the signing of a chain, and write the files for its next signer",
 		Long: "After this command no machine of the cluster signs the chain, until the next import. --out gets the\n" +
 			"state and the validator's key, and the next signer needs all of these files before it starts.\n" +
-			"The command can be repeated, until the chain shows a vote of the next signer.",
+			"The command can be repeated. It asks no node, so it cannot know whether another signer has run since.",
 		Args: cobra.NoArgs,
 		RunE: withConfig(e.run),
 	}
@@ -57,7 +55,7 @@ func (e *exporter) run(cmd *cobra.Command, cfg *config) error {
 	if err != nil {
 		return err
 	}
-	exported, err := closeChain(cmd, cfg, chain)
+	exported, others, err := closeChain(cmd, cfg, chain)
 	if err != nil {
 		return err
 	}
@@ -71,8 +69,14 @@ func (e *exporter) run(cmd *cobra.Command, cfg *config) error {
 	if err != nil {
 		return fmt.Errorf("nothing is signed here any more, but the key was not written: %w", err)
 	}
+	rest := "The signers still have the key: if it leaves for good, stop them or restart them without it."
+	if len(others) > 0 {
+		rest = fmt.Sprintf("warning: the same key still signs %s here. Export each chain that the next signer may "+
+			"ever run.", strings.Join(others, ", "))
+	}
 	return report(cmd, "%s is not signed here any more; the next signer goes on above height/round/step %v\n"+
-		"state: %s\nkey: %s\n%s", chain.ID, exported.Newest(), strings.Join(states, ", "), key, format.advice())
+		"state: %s\nkey: %s\n%s\n%s", chain.ID, exported.Newest(), strings.Join(states, ", "), key,
+		format.advice(), rest)
 }
 
 // prepare returns the paths of the state files. It finds mistakes in the flags while the validator still signs.
@@ -122,53 +126,40 @@ func checkReplaceable(path string, chain chainConfig) error {
 	return nil
 }
 
-// closeChain ends the signing, and returns the state of the chain.
-func closeChain(cmd *cobra.Command, cfg *config, chain chainConfig) (signstate.Chain, error) {
+// closeChain ends the signing. It returns the state of the chain, and the ids of the open chains with the same key.
+func closeChain(
+	cmd *cobra.Command, cfg *config, chain chainConfig,
+) (after signstate.Chain, others []string, err error) {
 	ctx := cmd.Context()
 	answer, err := askRegister(ctx, cfg, nil)
 	if err != nil {
-		return signstate.Chain{}, err
+		return after, nil, err
 	}
 	before, _ := signstate.Find(answer.State, chain.ID)
 	if answer, err = askRegister(ctx, cfg, signstate.ExportRequest(answer.State, chain.ID)); err != nil {
-		return signstate.Chain{}, err
+		return after, nil, err
 	}
-	after, found := signstate.Find(answer.State, chain.ID)
+	state, _ := signstate.Parse(answer.State) // askRegister has checked it
+	after, found := state.Find(chain.ID)
 	if !found {
-		return after, fmt.Errorf("the cluster has no state of the chain %q: it was not imported, or is lost. Nothing "+
-			"is signed here, and no import that has begun takes effect", chain.ID)
+		return after, nil, fmt.Errorf("the cluster has no state of the chain %q: it was not imported, or is lost. "+
+			"Nothing is signed here, and no import that has begun takes effect", chain.ID)
 	}
 	if after.Foreign.Compare(after.Newest()) > 0 {
-		return after, outdated(after.Newest(), after.Foreign)
+		return after, nil, fmt.Errorf("nothing is signed here any more, and nothing was written: the state here is "+
+			"%v, and another signer has voted at %v since. Only that one has the newest state", after.Newest(),
+			after.Foreign)
 	}
-	if chain.key != nil {
-		err = checkNotOutdated(ctx, chain, after.Newest())
+	for _, c := range state.Chains {
+		if c.Open() && c.Key == after.Key {
+			others = append(others, c.ID)
+		}
 	}
-	if err == nil && !before.Open() {
+	if !before.Open() {
 		err = report(cmd, "warning: the chain was exported before, or closed. If another signer has run since, only "+
 			"its state is the newest: do not replace it with this one")
 	}
-	return after, err
-}
-
-// checkNotOutdated returns an error if the chain shows a later vote than the exported one.
-// It returns nil if no RPC answers.
-func checkNotOutdated(ctx context.Context, chain chainConfig, exported signstate.Place) error {
-	r := newChainReader(chain, nil)
-	t, err := r.look(ctx)
-	if err != nil {
-		return nil //nolint:nilerr // the way out must not depend on a node
-	}
-	committed, _ := r.newestPrecommit(ctx, t, exported.Height)
-	if vote := signstate.Later(t.vote, committed); vote.Compare(exported) > 0 {
-		return outdated(exported, vote)
-	}
-	return nil
-}
-
-func outdated(exported, vote signstate.Place) error {
-	return fmt.Errorf("nothing is signed here any more, and nothing was written: the state here is %v, and "+
-		"another signer has voted at %v since. Only that one has the newest state", exported, vote)
+	return after, others, err
 }
 
 // writeKey writes the key if there is a directory for it, and returns the text about it.
@@ -191,14 +182,12 @@ func forgetCommand() *cobra.Command {
 	id := ""
 	cmd := &cobra.Command{
 		Use:   "forget --chain-id ID",
-		Short: "remove an exported chain from the cluster's state, to make room for another one",
-		Long: fmt.Sprintf("The cluster has room for %d chains, including those that were exported. Export the\n"+
-			"chain and take it out of the config first. Its last signed place is lost.", signstate.MaxChains),
+		Short: "remove an exported chain from the cluster's state",
+		Long: fmt.Sprintf("Export the chain first. Its last signed place is lost, so a later import can open places\n"+
+			"that were signed: that is for a testnet that begins again under the same id. The command also makes\n"+
+			"room: the cluster has %d chains at most, including the exported ones.", signstate.MaxChains),
 		Args: cobra.NoArgs,
 		RunE: withConfig(func(cmd *cobra.Command, cfg *config) error {
-			if slices.ContainsFunc(cfg.Chains, func(c chainConfig) bool { return c.ID == id }) {
-				return fmt.Errorf("the config still has %s: export it, and take it out of the config", id)
-			}
 			answer, err := askRegister(cmd.Context(), cfg, nil)
 			if err != nil {
 				return err

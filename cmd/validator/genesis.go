@@ -36,32 +36,32 @@ func readGenesis(path string) (string, *signstate.Genesis, error) {
 // another chain id waits for its upgrade, and is not asked again. started returns errNoRPC if no node answers.
 func (r *chainReader) started(ctx context.Context, g *signstate.Genesis) (bool, error) {
 	var started, answered bool
-	var urls []string
-	for _, url := range r.urls {
-		node, err := readSync(ctx, url, r.chain)
+	var asked []rpc
+	for _, at := range r.nodes {
+		node, err := at.readSync(ctx, r.chain)
 		if errors.Is(err, errOtherChain) {
 			answered = true
 			continue
 		}
-		urls = append(urls, url)
+		asked = append(asked, at)
 		switch {
 		case err != nil:
 		case node.Height > 0 && (node.Earliest < g.Height || node.EarliestTime.UnixNano() < g.Time):
-			return false, fmt.Errorf("%s has blocks from before this genesis file: check the file, and stop all "+
-				"nodes of the earlier chain", url)
+			return false, fmt.Errorf("%v has blocks from before this genesis file: check the file, and stop all "+
+				"nodes of the earlier chain", at)
 		case node.Height > 0:
 			started = true
 		default:
-			t, err := r.tipOf(ctx, url) // fails while the node looks for blocks
+			t, err := r.tipOf(ctx, at) // fails while the node looks for blocks
 			if err == nil && t.block == 0 && t.now.Height != g.Height {
-				return false, fmt.Errorf("%s begins at height %d, and this genesis file at %d", url, t.now.Height,
+				return false, fmt.Errorf("%v begins at height %d, and this genesis file at %d", at, t.now.Height,
 					g.Height)
 			}
 			answered = answered || err == nil
 			started = started || t.block > 0 || t.vote != signstate.Place{}
 		}
 	}
-	r.urls = urls
+	r.nodes = asked
 	if !started && !answered {
 		return false, errNoRPC
 	}

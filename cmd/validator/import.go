@@ -17,7 +17,6 @@ type importer struct {
 	files     []string
 	fromChain bool
 	genesis   string
-	reset     bool
 	rpc       []string
 	wait      time.Duration
 	halted    bool
@@ -45,8 +44,7 @@ func importCommand() *cobra.Command {
 	f.StringArrayVar(&i.files, "state", nil, "state file of the signer before; of several, the newest counts")
 	f.BoolVar(&i.fromChain, "from-chain", false, "find the place on the chain, if there is no state file")
 	f.StringVar(&i.genesis, "genesis", "", "genesis file of a new chain")
-	f.BoolVar(&i.reset, "reset", false, "with --genesis: give up the state of an earlier chain with the same id")
-	f.StringArrayVar(&i.rpc, "rpc", nil, "URL of a node's RPC, beside those in the config")
+	f.StringArrayVar(&i.rpc, "rpc", nil, "URL of a node that you trust, beside the first rpc of the config")
 	f.DurationVar(&i.wait, "wait", time.Minute, "how long to wait for new blocks")
 	f.BoolVar(&i.halted, "halted", false, "the whole chain is stalled: go on after --wait and 30 s without a block")
 	f.BoolVar(&i.force, "force", false, "trust the file if no RPC answers")
@@ -62,9 +60,7 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	if err != nil {
 		return err
 	}
-	in := signstate.Import{
-		Chain: chain.ID, Key: keyOf(chain.key), Genesis: genesis, Time: time.Now().UnixNano(), Quiet: chain.maxSilence,
-	}
+	in := signstate.Import{Chain: chain.ID, Key: keyOf(chain.key), Genesis: genesis, Time: time.Now().UnixNano()}
 	if in.File, err = i.newestFile(cmd, chain); err != nil {
 		return err
 	}
@@ -111,9 +107,6 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 func (i *importer) choose(cfg *config) (chainConfig, *signstate.Genesis, error) {
 	if i.genesis == "" {
 		chain, err := cfg.chosen(i.chainID)
-		if i.reset {
-			err = errors.New("--reset needs --genesis")
-		}
 		return chain, nil, err
 	}
 	id, genesis, err := readGenesis(i.genesis)
@@ -123,7 +116,6 @@ func (i *importer) choose(cfg *config) (chainConfig, *signstate.Genesis, error) 
 	if cmp.Or(i.chainID, id) != id {
 		return chainConfig{}, nil, fmt.Errorf("%s has the chain %q, not %q", i.genesis, id, i.chainID)
 	}
-	genesis.Reset = i.reset
 	chain, err := cfg.chosen(id)
 	return chain, genesis, err
 }
@@ -152,7 +144,10 @@ func (i *importer) newestFile(cmd *cobra.Command, chain chainConfig) (*signstate
 
 // watch returns what the chain shows, or nil if it has not started or --force allows an import without it.
 func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Import) (*signstate.Sight, error) {
-	reader := newChainReader(chain, i.rpc)
+	reader, err := newChainReader(chain, i.rpc)
+	if err != nil {
+		return nil, err
+	}
 	if g := in.Genesis; g != nil {
 		switch started, err := reader.started(cmd.Context(), g); {
 		case errors.Is(err, errNoRPC) && (i.force || g.Time > in.Time):
@@ -180,7 +175,7 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 		return nil, report(cmd, "warning: no RPC answers, so an old file or a running signer goes unnoticed, and "+
 			"nothing is signed if the file does not fit the chain")
 	case errors.Is(err, errNoRPC):
-		return nil, fmt.Errorf("%w. Start the node, or name another one with --rpc or in the config", err)
+		return nil, fmt.Errorf("%w. Start the node, or name another one with --rpc", err)
 	case err == nil && sight.Fresh == 0:
 		err = report(cmd, "warning: the chain is stalled, so a running signer goes unnoticed")
 	}

@@ -139,7 +139,8 @@ func TestShortWaitIsNoHalt(t *testing.T) {
 		c.ServeHTTP(w, r)
 	}))
 	defer server.Close()
-	r := newChainReader(chainConfig{ID: chain, key: key}, []string{server.URL})
+	r, err := newChainReader(chainConfig{ID: chain, key: key}, []string{server.URL})
+	must(t, err)
 	if sight, err := r.watch(t.Context(), -1, time.Millisecond, true); !errors.Is(err, errNoBlocks) {
 		t.Errorf("%+v, %v", sight, err)
 	}
@@ -159,27 +160,25 @@ func TestConsensusBehindBlocks(t *testing.T) {
 	})
 }
 
-func TestRPCFarAhead(t *testing.T) {
-	t.Parallel()
-	h, _ := hostWithChain(t, ed25519.GenPrivKey())
-	liar := httptest.NewServer(&fakeChain{id: chain, height: 600})
-	defer liar.Close()
-	h.fails("one RPC is false", "import", "--from-chain", "--rpc", liar.URL)
-}
-
-// TestFirstExportIsOutdated: the operator has started the old node without an export, and makes up for it later.
-func TestFirstExportIsOutdated(t *testing.T) {
+// TestCommandsIgnoreStrangers: an RPC after the first one is far ahead, and shows a vote of the validator at each
+// height.
+func TestCommandsIgnoreStrangers(t *testing.T) {
 	t.Parallel()
 	h, c := hostWithChain(t, ed25519.GenPrivKey())
-	h.prints("from now on", "import", "--from-chain")
-	c.set(func() { c.voted = math.MaxInt64 })
-	h.fails("another signer has voted", "export", "--out", t.TempDir())
-	h.fails("exported at", "status")
+	liar := httptest.NewServer(&fakeChain{id: chain, address: c.address, height: 5_000_000, voted: math.MaxInt64})
+	defer liar.Close()
+	h.edit(func(cfg *config) { cfg.Chains[0].RPC = append(cfg.Chains[0].RPC, liar.URL) })
+	h.start()
+	h.prints("above height/round/step 10", "import", "--from-chain")
+	c.set(func() { c.voted = math.MaxInt64 }) // an export does not believe the first one either
+	out := t.TempDir()
+	h.prints("key: "+filepath.Join(out, validatorKeyFile), "export", "--out", out)
+	h.prints("warning: the chain was exported before", "export", "--out", out)
 	c.set(func() { c.catchingUp = true })
-	h.prints("warning: the chain was exported before", "export", "--out", t.TempDir())
+	h.fails("no RPC shows the chain", "import", "--from-chain")
 }
 
-func TestTypoIsLoweredAndOldExportRefused(t *testing.T) {
+func TestTypoIsLowered(t *testing.T) {
 	t.Parallel()
 	key := ed25519.GenPrivKey()
 	h, c := hostWithChain(t, key)
@@ -195,8 +194,6 @@ func TestTypoIsLoweredAndOldExportRefused(t *testing.T) {
 	if written, err := loadKey(filepath.Join(out, validatorKeyFile)); err != nil || !written.Equals(key) {
 		t.Errorf("the exported key: %v", err)
 	}
-	c.set(func() { c.voted = math.MaxInt64 })
-	h.fails("another signer has voted", "export", "--out", out)
 }
 
 func TestStateFiles(t *testing.T) {

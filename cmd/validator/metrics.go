@@ -113,9 +113,7 @@ func (c statusCollector) Collect(out chan<- prometheus.Metric) {
 		gauge("last_signed_height", "Height of the last signature of any machine.", float64(ch.Height), chain)
 		gauge("last_signed_round", "Round of the last signature of any machine.", float64(ch.Round), chain)
 		gauge("watched_height", "Newest block that was searched for foreign signatures.", float64(ch.Watched), chain)
-		if !ch.Idle {
-			gauge("silence_seconds", "Time since the last vote of any machine.", ch.Silence, chain)
-		}
+		gauge("silence_seconds", "Time since the last vote of any machine.", ch.Silence, chain)
 		for _, n := range ch.Nodes {
 			gauge("node_connected", "1 while the node is connected.", one(n.Connected),
 				prometheus.Labels{"chain": ch.ID, "node": n.Address})

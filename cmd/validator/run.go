@@ -57,7 +57,7 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 	}()
 
 	m := newMetrics()
-	validators, connections := newValidators(cfg, c, m, log)
+	validators := newValidators(cfg, c, m, log)
 	control := &control{cfg: cfg, cluster: c, validators: validators, distances: &distances{}}
 	m.registry.MustRegister(append(more, statusCollector{control})...)
 	if cfg.Metrics != "" {
@@ -71,10 +71,10 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 	if err := listen(serving, &wg, "unix", controlPath(cfg), control.handler(), fail); err != nil {
 		return fmt.Errorf("control socket: %w", err)
 	}
-	for _, l := range connections {
-		wg.Go(func() { l.serve(serving) })
-	}
 	for _, v := range validators {
+		for _, l := range v.connections {
+			wg.Go(func() { l.serve(serving) })
+		}
 		for _, w := range v.watchers {
 			wg.Go(func() { w.run(serving) })
 		}
@@ -91,10 +91,9 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 	}
 }
 
-// newValidators returns the chains, and the connections to all nodes. Nothing runs yet.
-func newValidators(cfg *config, c *cluster, m *metrics, log zerolog.Logger) ([]*validator, map[string]*connection) {
+// newValidators returns the chains with their connections and watchers. Nothing runs yet.
+func newValidators(cfg *config, c *cluster, m *metrics, log zerolog.Logger) []*validator {
 	var validators []*validator
-	connections := map[string]*connection{}
 	for _, ch := range cfg.Chains {
 		v, key := &validator{chainConfig: ch}, keyOf(ch.key)
 		v.advanced.Store(new(time.Now()))
@@ -102,28 +101,20 @@ func newValidators(cfg *config, c *cluster, m *metrics, log zerolog.Logger) ([]*
 			return c.decide(ctx, v, key, want)
 		}
 		for _, addr := range ch.nodes {
-			l := connections[addr.endpoint]
-			if l == nil {
-				l = &connection{
-					addr: addr, identity: cfg.nodeKey, down: errNotDialed,
-					log: log.With().Stringer("node", addr).Logger(),
-				}
-				connections[addr.endpoint] = l
-			}
-			s := &signer{chain: ch.ID, key: ch.key, decide: decide, report: m.reporter(ch.ID)}
-			l.signers = append(l.signers, s)
-			v.signers = append(v.signers, s)
-			v.connections = append(v.connections, l)
+			v.connections = append(v.connections, &connection{
+				addr: addr, identity: cfg.nodeKey, down: errNotDialed, log: log.With().Stringer("node", addr).Logger(),
+				signer: &signer{chain: ch.ID, key: ch.key, decide: decide, report: m.reporter(ch.ID)},
+			})
 		}
-		for _, url := range ch.RPC {
+		for _, r := range ch.rpcs {
 			v.watchers = append(v.watchers, &watcher{
-				chain: ch, url: url, update: c.update, memory: &v.memory, state: watchState{err: errNotDialed},
+				chain: ch, rpc: r, update: c.update, memory: &v.memory, state: watchState{err: errNotDialed},
 				log: log.With().Str("chain", ch.ID).Logger(),
 			})
 		}
 		validators = append(validators, v)
 	}
-	return validators, connections
+	return validators
 }
 
 // noteMissingLeader logs once if the machines do not find each other.

@@ -286,7 +286,6 @@ func TestSeveralChains(t *testing.T) {
 	h.fails("older than the last one", imports(h.state(key, chain, 7))...)
 	h.prints("above height/round/step 9/0/0", imports(exported)...)
 
-	h.fails("the config still has", "forget", "--chain-id", chain)
 	h.edit(func(c *config) { c.Chains = c.Chains[1:] })
 	h.fails("export it first", "forget", "--chain-id", chain)
 	h.prints("key: MISSING, because the config does not have it", "export", "--chain-id", chain, "--out", t.TempDir())

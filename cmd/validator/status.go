@@ -44,7 +44,6 @@ type reason string
 
 const (
 	reasonForeign     reason = "foreign_signature"
-	reasonEvidence    reason = "evidence"
 	reasonUnwatched   reason = "unwatched"
 	reasonUnreadable  reason = "unreadable_state"
 	reasonNoLeader    reason = "no_leader"
@@ -61,7 +60,7 @@ var verdicts = map[reason]verdict{
 	reasonUnreadable: verdictCritical, reasonNoLeader: verdictCritical, reasonNotImported: verdictCritical,
 	reasonSilent: verdictCritical, reasonPerformance: verdictWarning, reasonMachineDown: verdictWarning,
 	reasonMembers: verdictWarning, reasonOtherKey: verdictWarning, reasonNodeDown: verdictWarning,
-	reasonForeign: verdictCritical, reasonEvidence: verdictCritical, reasonUnwatched: verdictWarning,
+	reasonForeign: verdictCritical, reasonUnwatched: verdictWarning,
 }
 
 type (
@@ -99,8 +98,6 @@ type (
 		Round  int32 `json:"round"`
 		// Silence is the time since the last vote of any machine. Without one it counts from the import or the start.
 		Silence float64 `json:"seconds_since_signature"`
-		// Idle is set while the nodes run another chain id, before or after an upgrade.
-		Idle bool `json:"idle"`
 		// Watched is the newest block that this machine has searched for foreign signatures.
 		Watched int64 `json:"watched_height"`
 	}
@@ -186,16 +183,15 @@ func (s *statusAnswer) examineChain(v *validator, state signstate.State, known b
 	out := chainStatus{
 		ID: v.ID, Open: chain.Open(), OtherKey: chain.Open() && chain.Key != keyOf(v.key),
 		Last: chain.Newest().String(), Height: chain.LastSigned().Height, Round: chain.LastSigned().Round,
-		Silence: silence.Seconds(), Idle: v.idle(state) && v.latest().Height == 0,
+		Silence: silence.Seconds(),
 	}
-	out.Watched = s.examineWatch(v, chain, out.Idle)
+	out.Watched = s.examineWatch(v, chain)
 	why := "no node is connected here"
 	for _, l := range v.connections {
 		down, refusal := l.state()
 		listen, _ := l.addr.listenAddress(l.identity) // the config has checked the key
 		out.Nodes = append(out.Nodes, nodeStatus{Address: l.addr.String(), Listen: listen, Connected: down == nil})
 		switch {
-		case out.Idle:
 		case down != nil:
 			s.add(reasonNodeDown, "chain %s: no node at %v: %v. Does it run, with priv_validator_laddr = %q?", v.ID,
 				l.addr, down, listen)
@@ -209,7 +205,7 @@ func (s *statusAnswer) examineChain(v *validator, state signstate.State, known b
 	}
 	s.Chains = append(s.Chains, out)
 	switch {
-	case !known, out.Idle, chain.Alarmed():
+	case !known, chain.Alarmed():
 	case !chain.Open() && len(chain.Entries) > 0:
 		s.add(reasonNotImported, "chain %s: exported at %v, nothing is signed", v.ID, chain.Newest())
 	case !chain.Open():
@@ -224,19 +220,17 @@ func (s *statusAnswer) examineChain(v *validator, state signstate.State, known b
 	}
 }
 
-// examineWatch adds the alarms of a chain, or the reason why there can be none. It returns the newest watched block.
-func (s *statusAnswer) examineWatch(v *validator, chain signstate.Chain, idle bool) (height int64) {
-	var evidence signstate.Place
+// examineWatch adds the alarm of a chain, or the reason why there can be none. It returns the newest watched block.
+func (s *statusAnswer) examineWatch(v *validator, chain signstate.Chain) (height int64) {
 	watched, why := false, "the config has no rpc"
-	for _, w := range v.watchers {
-		state := w.status()
-		height = max(height, state.height)
-		evidence = signstate.Later(evidence, state.evidence)
+	if len(v.watchers) > 0 { // only the first rpc counts: a stranger could claim any height, and hide the warning
+		state := v.watchers[0].status()
+		height = state.height
 		switch {
 		case state.err != nil:
-			why = "no RPC answers: " + state.err.Error()
+			why = "the first rpc fails: " + state.err.Error()
 		case chain.LastSigned().Height-state.height > maxLag:
-			why = fmt.Sprintf("the RPC is behind, at block %d", state.height)
+			why = fmt.Sprintf("the first rpc is behind, at block %d", state.height)
 		default:
 			watched = true
 		}
@@ -245,15 +239,13 @@ func (s *statusAnswer) examineWatch(v *validator, chain signstate.Chain, idle bo
 		watched = false
 		why = "its import has the future time " + since.UTC().Format(time.RFC3339)
 	}
-	if evidence != (signstate.Place{}) {
-		s.add(reasonEvidence, "chain %s: a block has evidence of a double sign at %v", v.ID, evidence)
-	}
 	switch {
 	case chain.Alarmed():
-		s.add(reasonForeign, "chain %s: another signer has used the key at %v, so nothing is signed. Stop that signer "+
-			"and delete its key. Then run `baton-validator import --from-chain --chain-id %[1]s`", v.ID, chain.Foreign)
-	case chain.Open() && !idle && !watched:
-		s.add(reasonUnwatched, "chain %s: this machine would not notice another signer: %.300s", v.ID, why)
+		s.add(reasonForeign, "chain %s: another signer has used the key at %v, so nothing is signed. Stop and disable "+
+			"that signer, and delete its key. Then run `baton-validator import --from-chain --chain-id %[1]s`",
+			v.ID, chain.Foreign)
+	case chain.Open() && !watched:
+		s.add(reasonUnwatched, "chain %s: this machine may not notice another signer: %.300s", v.ID, why)
 	}
 	return height
 }
@@ -334,14 +326,8 @@ func (s *statusAnswer) print(to io.Writer) error {
 			}
 		}
 		last := ""
-		switch {
-		case c.Idle && c.Open:
-			last = "idle, imported, "
-		case c.Idle:
-			last = "idle, not imported, "
-		}
 		if c.Height > 0 {
-			last += fmt.Sprintf("last signed height %d, round %d, ", c.Height, c.Round)
+			last = fmt.Sprintf("last signed height %d, round %d, ", c.Height, c.Round)
 		}
 		fmt.Fprintf(&b, "chain %s: %s%d of %d nodes connected\n", c.ID, last, connected, len(c.Nodes))
 	}

@@ -22,9 +22,8 @@ type watched struct {
 	node *fakeNode
 	rpc  *httptest.Server
 
-	mu       sync.Mutex
-	newest   *types.Commit
-	evidence types.EvidenceList // in the newest block
+	mu     sync.Mutex
+	newest *types.Commit
 }
 
 // newWatched starts a machine that signs above height 7.
@@ -59,12 +58,8 @@ func (w *watched) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 		_, _ = fmt.Fprintf(out, `{"result": {"node_info": {"network": %q}, "sync_info": {"catching_up": true,
 			"earliest_block_height": "%d", "latest_block_height": "%[2]d"}}}`, chain, w.newest.Height)
 	case "/commit":
-		header := &types.Header{EvidenceHash: w.evidence.Hash()}
-		text, _ := cmtjson.Marshal(types.SignedHeader{Header: header, Commit: w.newest})
+		text, _ := cmtjson.Marshal(types.SignedHeader{Commit: w.newest})
 		_, _ = fmt.Fprintf(out, `{"result": {"signed_header": %s}}`, text)
-	case "/block":
-		text, _ := cmtjson.Marshal(types.EvidenceData{Evidence: w.evidence})
-		_, _ = fmt.Fprintf(out, `{"result": {"block": {"evidence": %s}}}`, text)
 	}
 }
 
@@ -96,19 +91,11 @@ func commitOf(v *types.Vote) *types.Commit {
 	return &types.Commit{Height: v.Height, BlockID: v.BlockID, Signatures: []types.CommitSig{v.CommitSig()}}
 }
 
-func (w *watched) attack(v *types.Vote) types.Evidence {
-	return &types.LightClientAttackEvidence{
-		ConflictingBlock:    &types.LightBlock{SignedHeader: &types.SignedHeader{Commit: commitOf(v)}},
-		ByzantineValidators: []*types.Validator{types.NewValidator(w.key.PubKey(), 1)},
-	}
-}
-
 // show waits until the signer has judged a block. Its height must differ from that of the block before.
-func (w *watched) show(v *types.Vote, evidence ...types.Evidence) {
+func (w *watched) show(v *types.Vote) {
 	w.t.Helper()
 	w.mu.Lock()
 	w.newest = commitOf(v)
-	w.evidence = evidence
 	w.mu.Unlock()
 	w.until("the block is read", func(s statusAnswer) bool { return s.Chains[0].Watched == v.Height })
 }
@@ -158,51 +145,47 @@ func TestLyingRPC(t *testing.T) {
 	w.show(ancient)
 	forged := first.Copy()
 	forged.BlockID = types.BlockID{}
-	w.show(w.own(12), &types.DuplicateVoteEvidence{VoteA: first, VoteB: second}, &types.DuplicateVoteEvidence{},
-		&types.DuplicateVoteEvidence{VoteA: first, VoteB: first}, w.attack(first),
-		&types.DuplicateVoteEvidence{VoteA: first, VoteB: forged})
+	w.show(forged)
+	w.show(w.own(12))
 	w.prints("OK", "status")
 
 	w.own(50)
 	w.reports(reasonUnwatched, verdictWarning, "behind, at block 12")
 	w.rpc.Close()
-	w.reports(reasonUnwatched, verdictWarning, "no RPC answers")
+	w.reports(reasonUnwatched, verdictWarning, "the first rpc fails")
 	w.own(51)
 }
 
-func TestEvidence(t *testing.T) {
+// TestTestnetBeginsAgain: the votes from before are valid on the new chain, and above its newest place. Another chain
+// with the same key keeps its state.
+func TestTestnetBeginsAgain(t *testing.T) {
 	t.Parallel()
-	w := newWatched(t)
-	own := w.own(8)
-	w.show(own, &types.DuplicateVoteEvidence{VoteA: w.precommit(5, block(1)), VoteB: w.precommit(5, block(2))})
-	w.reports(reasonEvidence, verdictCritical, "at 5/0/3")
-	w.show(w.own(10), &types.DuplicateVoteEvidence{VoteA: own, VoteB: w.precommit(8, block(2))})
-	w.node.answers(t, "another signer", 11, 1)
-	w.open(11)
-	w.show(w.own(12), w.attack(w.precommit(12, block(2))))
-	w.node.answers(t, "another signer", 13, 1)
-}
-
-// TestVotesFromBeforeReset: they are valid on the new chain, and above its newest place.
-func TestVotesFromBeforeReset(t *testing.T) {
-	t.Parallel()
-	w := newWatched(t)
-	running := w.genesis(chain, 1, time.Now())
+	w, mainnet := newWatched(t), newFakeNode(t)
 	old := w.own(8)
-	next := w.genesis(chain, 1, time.Now().Add(time.Hour)) // the watch does not wait for this time
-	w.fails("it asks for 8", "import", "--reset", "--genesis", next)
+	w.edit(func(c *config) {
+		c.Chains = append(c.Chains, chainConfig{ID: "main", Node: mainnet.address(), Key: "key.json"})
+	})
 	w.restart()
-	w.fails("--reset needs --genesis", "import", "--reset", "--from-chain")
-	w.fails("Add --force", "import", "--genesis", running)
-	w.fails("--genesis FILE --reset", "import", "--force", "--genesis", next)
-	w.fails("Add --force", "import", "--reset", "--genesis", running)
-	w.fails("genesis_time must be after", "import", "--force", "--reset", "--genesis", running)
-	w.fails("less than 1h0m0s ago", "import", "--reset", "--genesis", next)
-	w.edit(func(c *config) { c.Chains[0].MaxSilence = "1ns" })
-	w.prints("above height/round/step 1/0/0", "import", "--reset", "--genesis", next)
-	w.prints("nothing was changed", "import", "--reset", "--genesis", next)
+	w.prints("from now on", "import", "--chain-id", "main", "--force", "--state", w.state(w.key, "main", 70))
+
+	next := w.genesis(chain, 1, time.Now().Add(time.Hour)) // the watch does not wait for this time
+	w.fails("export and forget it first", "import", "--genesis", next)
+	w.fails("export it first", "forget", "--chain-id", chain)
+	w.prints("the same key still signs main here", "export", "--chain-id", chain, "--out", t.TempDir())
+	w.fails("export and forget it first", "import", "--genesis", next)
+	w.prints("is forgotten", "forget", "--chain-id", chain)
+	w.fails("Add --force", "import", "--genesis", w.genesis(chain, 1, time.Now()))
+	w.prints("above height/round/step 1/0/0", "import", "--genesis", next)
+	w.prints("nothing was changed", "import", "--genesis", next)
 	w.show(old)
 	w.own(1)
 	w.show(w.precommit(2, block(1)))
 	w.node.answers(t, "another signer", 2, 1)
+
+	for height, signs := range map[int64]bool{70: false, 71: true} {
+		failed := mainnet.vote(t, "main", vote(cmtproto.PrevoteType, height, block(1), 1))
+		if (failed == nil) != signs {
+			t.Errorf("the other chain at height %d: %v", height, failed)
+		}
+	}
 }

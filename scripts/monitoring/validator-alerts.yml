@@ -5,10 +5,10 @@ groups:
     rules:
       # A double sign is near, or has happened.
       - alert: ValidatorOtherSigner
-        expr: max by (job, reason) (baton_validator_problem{reason=~"foreign_signature|evidence"}) == 1
+        expr: max by (job) (baton_validator_problem{reason="foreign_signature"}) == 1
         labels: {severity: critical}
         annotations:
-          summary: "Another signer has used the key of {{ $labels.job }}: {{ $labels.reason }}"
+          summary: "Another signer has used the key of {{ $labels.job }}"
           description: "Stop it and delete its key. `baton-validator status` has the place."
 
       # The validator misses blocks, whatever the cause is.

@@ -60,8 +60,6 @@ func (r rules) change(state, request []byte) ([]byte, error) {
 		err = s.Chains[i].doImport(ask)
 	case op == opLower:
 		err = s.Chains[i].lower(ask)
-	case op == opReset:
-		err = s.Chains[i].reset(ask)
 	case op == opAlarm:
 		r.alarm(&s.Chains[i], ask)
 	default:
@@ -89,8 +87,6 @@ func (s *State) add(i int, ask Chain) error {
 // open replaces the chain by an import, which ends an alarm.
 func (c *Chain) open(ask Chain) {
 	ask.floor = ask.Newest()
-	ask.Since = max(ask.Since, min(c.Since, c.LastVote)) // covers all votes from before a reset
-	ask.LastVote = c.LastVote
 	*c = ask
 }
 
@@ -124,7 +120,6 @@ func (r rules) sign(c *Chain, ask Chain) error {
 			return err
 		}
 		c.Claim = Claim{}
-		c.LastVote = max(c.LastVote, want.Time)
 		c.Entries = slices.Insert(c.Entries, 0, want)
 		c.Entries = c.Entries[:min(len(c.Entries), kept)]
 		return nil
@@ -143,9 +138,6 @@ func (r rules) sign(c *Chain, ask Chain) error {
 func (c *Chain) doImport(ask Chain) error {
 	last, newest := ask.Newest(), Later(c.Newest(), c.Foreign)
 	ask.earlier = c.LastSigned()
-	if ask.genesis != 0 {
-		ask.earlier = newest
-	}
 	switch {
 	case ask.Moves != c.Moves|1:
 		return ErrMoved

@@ -22,11 +22,11 @@ var (
 //	number of imports and exports (uvarint)
 //	claim: height, round, machine (uvarint)
 //	imported place, foreign place: height, round (uvarint), step (1 byte)
-//	time of the import, of the genesis file, of the last vote (8 bytes each, big-endian)
+//	time of the import (8 bytes, big-endian)
 //	number of entries (1 byte)
 //	each entry: height, round (uvarint), step (1 byte), hash (32 bytes), time (8 bytes, big-endian)
 //	if the first entry is an import, which is then the only one: height, round, step of the last signature here
-const stateVersion = 4
+const stateVersion = 5
 
 // operation is the first byte of a request.
 type operation byte
@@ -38,7 +38,6 @@ const (
 	opLower  operation = 4
 	opForget operation = 5
 	opAlarm  operation = 6
-	opReset  operation = 7
 )
 
 const (
@@ -95,7 +94,7 @@ func imported(last Place) []Entry { return []Entry{{Place: last}} }
 func request(op operation, c Chain) []byte { return appendChain([]byte{byte(op)}, c) }
 
 func parseRequest(b []byte) (operation, Chain, error) {
-	if len(b) == 0 || operation(b[0]) < opSign || operation(b[0]) > opReset {
+	if len(b) == 0 || operation(b[0]) < opSign || operation(b[0]) > opAlarm {
 		return 0, Chain{}, fmt.Errorf("%w: unknown request", ErrMalformed)
 	}
 	c, rest, err := parseChain(b[1:])
@@ -157,8 +156,6 @@ func appendChain(b []byte, c Chain) []byte {
 	b = binary.AppendUvarint(b, uint64(c.Claim.By))
 	b = appendPlace(appendPlace(b, c.floor), c.Foreign)
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Since))
-	b = binary.BigEndian.AppendUint64(b, uint64(c.genesis))
-	b = binary.BigEndian.AppendUint64(b, uint64(c.LastVote))
 	b = append(b, byte(len(c.Entries)))
 	for _, e := range c.Entries {
 		b = append(appendPlace(b, e.Place), e.Hash[:]...)
@@ -181,8 +178,6 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 	c.floor = r.place()
 	c.Foreign = r.place()
 	c.Since = int64(r.uint64())
-	c.genesis = int64(r.uint64())
-	c.LastVote = int64(r.uint64())
 	n := int(r.byte())
 	if c.ID == "" || len(c.ID) > MaxChainID || n < 1 || n > kept {
 		r.bad = true

@@ -10,5 +10,5 @@
 //   - An import must fit what the chain shows. Its place can be lowered only while the chain has not reached it.
 //   - A place far above the newest entry needs the nodes of two machines. Far above an import nothing is signed.
 //   - A signature that the cluster has certainly not made closes the chain until the next import.
-//   - Only a reset uses signed places again. It needs a genesis file that is newer than every vote.
+//   - A signed place is used again only after its chain was exported and forgotten.
 package signstate

@@ -24,7 +24,7 @@ type Memory struct {
 	rules rules
 
 	mu        sync.Mutex
-	moves     uint32     // of the chain that has the decisions; a reset uses the same places again
+	moves     uint32     // of the chain that has the decisions; a forgotten chain may use the same places again
 	decisions []decision // oldest first
 }
 
@@ -68,26 +68,23 @@ func (m *Memory) Has(vote Entry) bool {
 	return ok && d.Entry == vote
 }
 
-// Foreign reports whether another signer has certainly made one of the votes since the import (M13). The votes are for
-// one place, and have valid signatures of the chain's key. c must be read from a majority after they were received.
-func (m *Memory) Foreign(c Chain, votes ...Entry) bool {
+// Foreign reports whether another signer has certainly made a vote since the import (M13). The vote has a valid
+// signature of the chain's key. c must be read from a majority after the vote was received.
+func (m *Memory) Foreign(c Chain, vote Entry) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.add(c)
-	votes = slices.DeleteFunc(slices.Clone(votes), func(v Entry) bool {
-		return !m.rules.anyAge && (v.Compare(c.floor) <= 0 || v.Time <= c.Since)
-	})
-	return c.Open() && slices.ContainsFunc(votes, func(v Entry) bool {
-		d, ok := m.atOrAbove(v.Place)
-		switch {
-		case v != votes[0], v.Compare(c.Newest()) > 0:
-			return true
-		case ok && d.Place == v.Place:
-			return d.Entry != v // all signers of the cluster use one time (M4)
-		default:
-			return ok && v.Compare(d.after) > 0
-		}
-	})
+	beforeImport := vote.Compare(c.floor) <= 0 || vote.Time <= c.Since
+	switch d, ok := m.atOrAbove(vote.Place); {
+	case !c.Open(), beforeImport && !m.rules.anyAge:
+		return false
+	case vote.Compare(c.Newest()) > 0:
+		return true
+	case ok && d.Place == vote.Place:
+		return d.Entry != vote // all signers of the cluster use one time (M4)
+	default:
+		return ok && vote.Compare(d.after) > 0
+	}
 }
 
 // Alarmed reports whether a foreign signature has closed the chain.

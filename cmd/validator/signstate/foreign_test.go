@@ -32,22 +32,19 @@ func TestForeign(t *testing.T) {
 		running.Add(r.chain())
 	}
 	for name, x := range map[string]struct {
-		votes              []Entry
+		vote               Entry
 		foreign, restarted bool
 	}{
-		"own":                       {[]Entry{voteAt(101, 'a', 60)}, false, false},
-		"above the newest":          {[]Entry{voteAt(107, 'a', 60)}, true, true},
-		"older than the import":     {[]Entry{voteAt(107, 'a', 50)}, false, false},
-		"at the imported place":     {[]Entry{voteAt(100, 'a', 60)}, false, false},
-		"another block":             {[]Entry{voteAt(101, 'b', 60)}, true, false},
-		"another time":              {[]Entry{voteAt(101, 'a', 61)}, true, false},
-		"still in the register":     {[]Entry{voteAt(104, 'a', 61)}, true, true},
-		"skipped":                   {[]Entry{voteAt(102, 'a', 60)}, true, false},
-		"evidence":                  {[]Entry{voteAt(101, 'a', 60), voteAt(101, 'b', 60)}, true, true},
-		"evidence below the import": {[]Entry{voteAt(99, 'a', 60), voteAt(99, 'b', 60)}, false, false},
-		"evidence across a reset":   {[]Entry{voteAt(101, 'b', 40), voteAt(101, 'a', 60)}, false, false},
+		"own":                   {voteAt(101, 'a', 60), false, false},
+		"above the newest":      {voteAt(107, 'a', 60), true, true},
+		"older than the import": {voteAt(107, 'a', 50), false, false},
+		"at the imported place": {voteAt(100, 'a', 60), false, false},
+		"another block":         {voteAt(101, 'b', 60), true, false},
+		"another time":          {voteAt(101, 'a', 61), true, false},
+		"still in the register": {voteAt(104, 'a', 61), true, true},
+		"skipped":               {voteAt(102, 'a', 60), true, false},
 	} {
-		foreign, restarted := running.Foreign(r.chain(), x.votes...), new(Memory).Foreign(r.chain(), x.votes...)
+		foreign, restarted := running.Foreign(r.chain(), x.vote), new(Memory).Foreign(r.chain(), x.vote)
 		if foreign != x.foreign || restarted != x.restarted {
 			t.Errorf("%s: %v, and %v after a restart", name, foreign, restarted)
 		}
@@ -55,18 +52,20 @@ func TestForeign(t *testing.T) {
 }
 
 // falseAlarms replays a cluster's own votes to a signer that restarts, misses decisions and receives them late, while
-// the chain is exported, closed, imported and reset. The clocks of the nodes are ahead.
+// the chain is exported, closed, imported and forgotten. The clocks of the nodes are a little ahead. A testnet begins
+// again only when the time of its last vote has passed.
 func falseAlarms(t *testing.T, off rules) (alarms int) {
 	t.Helper()
+	const maxAhead = 2
 	for seed := range uint64(50) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		r, m := importedAt(t, off, 1), &Memory{rules: off}
 		var own []Entry
 		var states []Chain
-		for now := range int64(300) {
+		for now := int64(0); now < 400; now++ {
 			c := r.chain()
 			states = append(states, c)
-			next := voteAt(c.Newest().Height+1+random.Int64N(2), byte(1+random.IntN(2)), now+random.Int64N(3))
+			next := voteAt(c.Newest().Height+1+random.Int64N(2), byte(1+random.IntN(2)), now+random.Int64N(maxAhead+1))
 			switch random.IntN(30) {
 			case 0:
 				m = &Memory{rules: off}
@@ -77,10 +76,11 @@ func falseAlarms(t *testing.T, off rules) (alarms int) {
 			case 3:
 				r.must(r.do(ImportRequest(r.state, "hub", key, next.Place, now)))
 			case 4, 5:
-				_, err := r.imports(Import{Genesis: &Genesis{1, next.Time, true}, Time: now})
-				if err != nil && !errors.Is(err, ErrStarted) {
-					r.refuses(ErrSameGenesis, err)
-				}
+				r.must(r.do(ExportRequest(r.state, "hub")))
+				r.must(r.do(ForgetRequest(r.state, "hub")))
+				now += maxAhead
+				_, err := r.imports(Import{Genesis: &Genesis{Height: 1}, Time: now})
+				r.must(err)
 			case 6, 7:
 				m.Add(states[random.IntN(len(states))])
 			default:

@@ -3,7 +3,6 @@ package signstate
 import (
 	"errors"
 	"fmt"
-	"time"
 )
 
 var (
@@ -48,15 +47,13 @@ type Import struct {
 	Genesis *Genesis
 	// Time is the beginning of the import in Unix nanoseconds.
 	Time int64
-	// Quiet is the time without a vote after which a genesis file may replace a chain.
-	Quiet time.Duration
 }
 
 // Request returns the request that opens the chain, or nil if the import would change nothing (M10 to M12). before is
 // the state at the beginning of the import, and now the state after Sight was taken.
 //
 // The errors are ErrOldFile, ErrOtherSigner, ErrAhead, ErrSightBehind, ErrNoEvidence, ErrImportDistance, ErrOld,
-// ErrKey, ErrMoved, ErrNeedsReset, ErrSameGenesis, ErrStarted, ErrNotImported, ErrForeign, and those of Parse.
+// ErrKey, ErrMoved, ErrPassedGenesis, ErrStarted, ErrForeign, and those of Parse.
 func (i Import) Request(before, now []byte) ([]byte, error) { return rules{}.request(i, before, now) }
 
 func (r rules) request(i Import, before, now []byte) ([]byte, error) {
@@ -70,8 +67,8 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 		return nil, ErrMoved
 	case have.Open() && have.Key != i.Key:
 		return nil, fmt.Errorf("%w: %v instead of %v", ErrKey, have.Key, i.Key)
-	case i.Genesis != nil && (i.Sight == nil || i.Genesis.Reset):
-		return r.genesisRequest(i, have, now)
+	case i.Genesis != nil && i.Sight == nil:
+		return genesisRequest(i, have, now)
 	case i.File == nil && i.Sight == nil:
 		return nil, ErrNoEvidence
 	case i.Sight == nil && i.Asked == 0 && i.File.Height == 0:

@@ -77,7 +77,8 @@ func TestImport(t *testing.T) {
 			second(r)
 		}
 	}
-	reset := &Genesis{Height: 1, Time: 1000, Reset: true}
+	forgotten := func(r *register) { r.must(r.do(ForgetRequest(r.state, "hub"))) }
+	from := func(height int64) Import { return Import{Genesis: &Genesis{Height: height}} }
 	halted := &Sight{Height: 110, Round: 2, Signature: Place{110, 1, Precommit}}
 	for _, x := range []struct {
 		name   string
@@ -122,20 +123,16 @@ func TestImport(t *testing.T) {
 		{"it was reset, no RPC", signed, Import{File: &Place{}, Asked: 9}, "", ErrSightBehind},
 		{"a genesis", empty, Import{Genesis: &Genesis{Height: 5000}}, "5000/0/0", nil},
 		{"it has started", empty, Import{Genesis: &Genesis{Height: 1}, Sight: running(104)}, "110/0/0", nil},
-		{"it still votes", signed, Import{Genesis: &Genesis{Height: 900}, Time: 999, Quiet: 1000}, "", ErrStarted},
-		{"after a draft", draft, Import{Genesis: &Genesis{Height: 500}}, "500/0/0", nil},
-		{"another time than the draft", draft, Import{Genesis: &Genesis{600, 2000, false}}, "600/0/0", nil},
-		{"a draft after votes", both(signed, draft), Import{Genesis: &Genesis{Height: 500}}, "500/0/0", nil},
-		{"below those votes", both(signed, draft), Import{Genesis: &Genesis{Height: 104}}, "", ErrNeedsReset},
-		{"a draft hides no file", both(at(550), draft), Import{Genesis: &Genesis{Height: 500}}, "", ErrNeedsReset},
-		{"a reset ends no alarm", both(draft, alarmed), Import{Genesis: &Genesis{600, 2000, true}}, "", ErrForeign},
-		{"nor does a higher file", both(draft, alarmed), Import{Genesis: &Genesis{Height: 900}}, "", ErrForeign},
-		{"below a file", at(600), Import{Genesis: &Genesis{Height: 500}}, "", ErrNeedsReset},
-		{"it goes on higher", signed, Import{Genesis: &Genesis{Height: 5000}, Time: 999}, "5000/0/0", nil},
-		{"its height was signed", signed, Import{Genesis: &Genesis{Height: 104}}, "", ErrNeedsReset},
-		{"a reset of nothing", empty, Import{Genesis: reset}, "", ErrNotImported},
-		{"a late reset", signed, Import{Genesis: reset, Time: 999, Sight: &Sight{Height: 9, Fresh: 6}}, "9/0/0", nil},
-		{"a reset beside a signer", signed, Import{Genesis: reset, Time: 999, Sight: running(108)}, "", ErrOtherSigner},
+		{"it still votes", signed, from(900), "", ErrStarted},
+		{"a node still votes", empty, Import{Genesis: &Genesis{Height: 1}, Asked: 9}, "", ErrStarted},
+		{"the same genesis", draft, from(600), "unchanged", nil},
+		{"a higher genesis", draft, from(700), "700/0/0", nil},
+		{"a lower genesis", draft, from(500), "", ErrPassedGenesis},
+		{"a genesis ends no alarm", both(draft, alarmed), from(900), "", ErrForeign},
+		{"below a file", at(600), from(500), "", ErrPassedGenesis},
+		{"it goes on higher", exported, from(5000), "5000/0/0", nil},
+		{"its height was signed", exported, from(104), "", ErrPassedGenesis},
+		{"a testnet begins again", both(exported, forgotten), from(1), "1/0/0", nil},
 		{"a place that may be true", at(111), Import{Sight: running(104)}, "unchanged", nil},
 	} {
 		r := &register{t: t}

@@ -25,13 +25,12 @@ const (
 
 // rules has the rules that mutation tests switch off. Change uses the zero value.
 type rules struct {
-	anyJump    bool // M9
-	anyImport  bool // M10
-	blind      bool // M11
-	anyLower   bool // M12
-	anyAge     bool // M13
-	anyAlarm   bool // M14
-	anyGenesis bool // M15
+	anyJump   bool // M9
+	anyImport bool // M10
+	blind     bool // M11
+	anyLower  bool // M12
+	anyAge    bool // M13
+	anyAlarm  bool // M14
 }
 
 // Machine identifies the machine that makes a request. Zero is none.

@@ -64,17 +64,12 @@ type Chain struct {
 	// Entries are the newest entries, newest first. There is always one.
 	Entries []Entry
 	// earlier is the last place that was signed here before the import. It is zero unless the chain is Imported.
-	// After a genesis file it includes the places of other signers, because a corrected file may go down to it.
 	earlier Place
 	// floor is the imported place. Other signers may have signed up to it.
 	floor Place
 	// Since is the time of the import in Unix nanoseconds. An older vote may belong to an earlier chain with the same
 	// id.
 	Since int64
-	// genesis is the time of the genesis file that has given the imported place, or zero.
-	genesis int64
-	// LastVote is the greatest time of any vote that was decided here, or zero.
-	LastVote int64
 	// Foreign is the place of the signature that has closed the chain (M13), or zero.
 	Foreign Place
 }

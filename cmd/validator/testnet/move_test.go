@@ -68,16 +68,19 @@ func (n *testnet) moveIn(t *testing.T) {
 	t.Log(m.command(t, "status", "--wait", patience.String()))
 }
 
-// moveOut moves the validator back to one machine, and judges all signatures.
+// moveOut moves the validator back to one machine, and judges all signatures. The leader is frozen during the export,
+// and goes on beside the old node.
 func (n *testnet) moveOut(t *testing.T) {
 	t.Helper()
 	n.allVote(t)
 	m, _ := n.roles(t)
 	m.command(t, "transfer")
-	if now, _ := n.roles(t); now == m {
-		t.Errorf("%s still leads after the transfer", now.id)
+	leader, _ := n.roles(t)
+	if leader == m {
+		t.Fatalf("%s still leads after the transfer", m.id)
 	}
 	m.node.restart(t)
+	leader.both(func(s *service) { s.signal(syscall.SIGSTOP) })
 	m.command(t, "export", "--out", "exported")
 	exported := filepath.Join(m.dir, "exported")
 	copyFile(t, filepath.Join(exported, stateFile), n.oldState())
@@ -85,6 +88,9 @@ func (n *testnet) moveOut(t *testing.T) {
 	last := readState(t, n.oldState())
 	n.alone.start(t)
 	n.signs(t, "on one machine again")
+	leader.both(func(s *service) { s.signal(syscall.SIGCONT) })
+	leader.reports(t, "not_imported", "exported at")
+	n.signs(t, "beside the machine that was frozen")
 	n.judge(t, last)
 }
 

@@ -156,8 +156,10 @@ func TestOperator(t *testing.T) {
 	until(t, "the chain passes the export", func() bool { return height(n.ip(0)) >= readState(t, stale)[0] })
 	n.signs(t, "on one machine again")
 	voted := height(n.ip(0))
-	until(t, "the node that the export asks has that vote", func() bool { return height(m.ip) >= voted })
-	m.refuses(t, "another signer has voted", "export", "--out", "again")
+	until(t, "the node that the import asks has that vote", func() bool { return height(m.ip) >= voted })
+	if out := m.command(t, "export", "--out", "again"); !strings.Contains(out, "exported before") {
+		t.Errorf("a repeated export has no warning: %s", out)
+	}
 	n.alone.end(syscall.SIGTERM)
 	m.refuses(t, "older than the validator's last signature", "import", "--state", stale)
 

@@ -112,6 +112,10 @@ func newTestnet(t *testing.T, app, signer string, env ...string) *testnet {
 		n.machines = append(n.machines, m)
 	}
 	n.join(t, keyFile)
+	stranger := n.startLiar(t)
+	for _, m := range n.machines {
+		m.edit(t, func(_, chain map[string]any) { chain["rpc"] = append(chain["rpc"].([]any), stranger) })
+	}
 	t.Cleanup(func() {
 		for _, s := range append([]*service{n.alone}, n.others...) {
 			s.end(syscall.SIGKILL)

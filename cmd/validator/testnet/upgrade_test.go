@@ -4,23 +4,16 @@ package testnet
 
 import (
 	"fmt"
-	"maps"
 	"syscall"
 	"testing"
 	"time"
 )
 
-// TestUpgrade: the chain gets a new id and is then reset, without a restart of the signer. Each block needs its vote.
+// TestUpgrade: the chain gets a new id, and then begins again under that id. Each block needs the signer's vote.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	l := newLone(t, t.TempDir())
 	listen := "tcp://" + l.ip + ":26659"
-	l.edit(t, func(config, chain map[string]any) {
-		next := maps.Clone(chain)
-		next["chain_id"] = "next-2"
-		next["node"] = listen
-		config["chains"] = []any{chain, next}
-	})
 	l.connectTo(t, listen)
 	path, genesis := readGenesis(t, l.home)
 	publish := func(height int64) {
@@ -42,18 +35,21 @@ func TestUpgrade(t *testing.T) {
 	l.command(t, "import", "--force", "--genesis", path)
 	begin()
 
-	publish(5_000_001)
-	l.command(t, "import", "--genesis", path)
 	stop()
+	l.command(t, "export", "--state", "last.json")
+	l.edit(t, func(_, chain map[string]any) { chain["chain_id"] = "next-2" })
+	l.connectTo(t, listen)
+	publish(5_000_001)
+	l.command(t, "import", "--force", "--genesis", path)
 	begin()
-	l.refuses(t, "genesis_time must be after", "import", "--genesis", path, "--reset")
 
 	publish(1)
-	l.refuses(t, "has blocks from before this genesis file", "import", "--genesis", path, "--reset")
+	l.refuses(t, "has blocks from before this genesis file", "import", "--genesis", path)
 	stop()
 	publish(1)
-	l.refuses(t, "--genesis FILE --reset", "import", "--force", "--genesis", path)
-	l.edit(t, func(config, _ map[string]any) { config["chains"].([]any)[1].(map[string]any)["max_silence"] = "1ns" })
-	l.command(t, "import", "--force", "--genesis", path, "--reset")
+	l.refuses(t, "export and forget it first", "import", "--force", "--genesis", path)
+	l.command(t, "export", "--out", "testnet")
+	l.command(t, "forget", "--chain-id", "next-2")
+	l.command(t, "import", "--force", "--genesis", path)
 	begin()
 }

@@ -5,9 +5,13 @@ package testnet
 import (
 	"encoding/binary"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -16,6 +20,29 @@ import (
 	"github.com/cometbft/cometbft/types"
 	"google.golang.org/protobuf/encoding/protowire"
 )
+
+// startLiar returns the URL of a hostile RPC, which every machine of a testnet has after its own. It is millions of
+// blocks ahead, and claims a vote of the validator at each height. Its commits are nested as deeply as JSON allows.
+func (n *testnet) startLiar(t *testing.T) string {
+	t.Helper()
+	nested := strings.Repeat(`[{"value":`, 4000) + "0" + strings.Repeat("}]", 4000)
+	var blocks atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		top := 5_000_000 + blocks.Add(1)
+		_, _ = fmt.Fprintf(w, `{"result": {"node_info": {"network": %q},
+			"sync_info": {"latest_block_height": "%d", "latest_block_time": %q},
+			"round_state": {"height/round/step": "%[2]d/0/4",
+				"height_vote_set": ["Vote{0:%.12[4]s %[2]d/00/V(Prevote)"]}`,
+			n.witness.chain, top, time.Now().Format(time.RFC3339Nano), n.address)
+		if height := r.FormValue("height"); height != "" {
+			_, _ = fmt.Fprintf(w, `, "signed_header": {"commit": {"height": %q,
+				"signatures": [{"validator_address": %q, "evidence": %s}]}}`, height, n.address, nested)
+		}
+		_, _ = fmt.Fprint(w, "}}")
+	}))
+	t.Cleanup(server.Close)
+	return server.URL
+}
 
 // withOldLink returns a testnet whose old node reaches the others only through a network of its own.
 func withOldLink(t *testing.T) (*testnet, *network) {
@@ -141,16 +168,24 @@ func (n *testnet) signWithOneNode(t *testing.T) {
 	n.signs(t, "on one machine again")
 }
 
-// TestReturnFromOneNode follows the guide. The nodes have stalled without their signers, so they ask for the votes that
-// the one node has made meanwhile.
+// TestReturnFromOneNode follows the guide. Two machines are frozen, and return while the one node signs. Its first
+// step has ended their signers; scripts/lab runs that step on frozen ones. The nodes have stalled without their
+// signers, so they ask for the votes that the one node has made meanwhile.
 func TestReturnFromOneNode(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "kvstore", build(t, signer))
 	n.moveIn(t)
+	for _, m := range n.machines[1:] {
+		m.node.signal(syscall.SIGSTOP)
+	}
 	for _, m := range n.machines {
 		m.signer.end(syscall.SIGKILL)
 	}
 	n.signWithOneNode(t)
+	for _, m := range n.machines[1:] {
+		m.node.signal(syscall.SIGCONT)
+	}
+	n.signs(t, "after the machines have returned")
 	n.alone.end(syscall.SIGKILL)
 	n.loseAllDirs(t)
 	old := n.oldVotes(t)

@@ -97,7 +97,7 @@ tests:
       - alertname: ValidatorOtherSigner
         eval_time: 10m
         exp_alerts:
-          - exp_labels: {job: validator, reason: foreign_signature, severity: critical}
+          - exp_labels: {job: validator, severity: critical}
             exp_annotations:
-              summary: "Another signer has used the key of validator: foreign_signature"
+              summary: "Another signer has used the key of validator"
               description: "Stop it and delete its key. `baton-validator status` has the place."

@@ -1,0 +1,215 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cometbft/cometbft/crypto/ed25519"
+	cmtjson "github.com/cometbft/cometbft/libs/json"
+	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
+	"github.com/cometbft/cometbft/types"
+)
+
+func commitWith(signatures string) string {
+	return `{"result": {"signed_header": {"commit": {"height": "8", "signatures": ` + signatures + `}}}}`
+}
+
+// hostileAnswers are large for a careless decoder.
+func hostileAnswers() map[string]string {
+	return map[string]string{
+		"deep":    commitWith(strings.Repeat(`[{"value":`, 4000) + "0" + strings.Repeat("}]", 4000)),
+		"wide":    commitWith("[" + strings.Repeat("{},", 300_000) + "{}]"),
+		"endless": commitWith(`["` + strings.Repeat("A", 64<<20)),
+	}
+}
+
+func TestHostileAnswersNeedLittleMemory(t *testing.T) { // not parallel: it counts all allocations
+	for name, text := range hostileAnswers() {
+		body := []byte(text)
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("Accept-Encoding") != "" {
+				t.Error("the request accepts a compressed answer")
+			}
+			_, _ = w.Write(body)
+		}))
+		r, err := parseRPC(server.URL)
+		must(t, err)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		found, _, err := r.readPrecommit(t.Context(), 8, make([]byte, 20))
+		runtime.ReadMemStats(&after)
+		server.Close()
+		if allocated := after.TotalAlloc - before.TotalAlloc; found != nil || allocated > 16*maxRPCAnswer {
+			t.Errorf("%s: %d bytes allocated, %v", name, allocated, err)
+		}
+	}
+}
+
+// A server that stalls in the handshake of TLS must not keep the connection, or each attempt would leak one.
+func TestStalledHandshakeEnds(t *testing.T) {
+	t.Parallel()
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	must(t, err)
+	defer l.Close() //nolint:errcheck // the test is over
+	r, err := parseRPC("https://" + l.Addr().String())
+	must(t, err)
+	go r.readSync(t.Context(), chain) //nolint:errcheck // it cannot succeed
+	link, err := l.Accept()
+	must(t, err)
+	defer link.Close() //nolint:errcheck // only read from
+	must(t, link.SetDeadline(time.Now().Add(time.Minute)))
+	_, err = io.Copy(io.Discard, link)
+	must(t, err)
+}
+
+// FuzzPrecommit: no answer makes the watch panic, and only the vote that was signed passes.
+func FuzzPrecommit(f *testing.F) {
+	key := ed25519.GenPrivKeyFromSecret([]byte("fuzz"))
+	signed := vote(cmtproto.PrecommitType, 8, block(1), 100)
+	signed.ValidatorAddress = key.PubKey().Address()
+	signed.Signature, _ = key.Sign(types.VoteSignBytes(chain, signed))
+	full, _ := types.VoteFromProto(signed)
+	text, _ := cmtjson.Marshal(types.SignedHeader{Commit: commitOf(full)})
+	good := fmt.Appendf(nil, `{"result": {"signed_header": %s}}`, text)
+	f.Add(good)
+	f.Add([]byte(commitWith(`[null, {"validator_address": ""}, {"timestamp": "0000-01-01T00:00:00+23:00"}]`)))
+	w := &watcher{chain: chainConfig{ID: chain, key: key}}
+	want, _ := w.verify(signed)
+	f.Fuzz(func(t *testing.T, body []byte) {
+		precommit, _ := decodePrecommit(body, 8, signed.ValidatorAddress)
+		if got, ok := w.verify(precommit); ok && got != want || !ok && bytes.Equal(body, good) {
+			t.Errorf("%+v, %t", got, ok)
+		}
+	})
+}
+
+// answering is an RPC without a network.
+type answering func(*http.Request) (status int, body string)
+
+func (a answering) RoundTrip(r *http.Request) (*http.Response, error) {
+	status, body := a(r)
+	return &http.Response{StatusCode: status, Body: io.NopCloser(strings.NewReader(body))}, nil
+}
+
+// emptyChain answers for a node at a height whose commits have no signatures.
+func emptyChain(r *http.Request, height int64) (status int, body string) {
+	if r.URL.Path == "/status" {
+		return http.StatusOK, fmt.Sprintf(`{"result": {"node_info": {"network": %q},
+			"sync_info": {"latest_block_height": "%d"}}}`, chain, height)
+	}
+	return http.StatusOK, strings.Replace(commitWith("[]"), "8", r.FormValue("height"), 1)
+}
+
+// The watch backs off from an RPC that fails, and reads slowly from one that always has large new commits.
+func TestWatchIsPaced(t *testing.T) {
+	for name, c := range map[string]struct {
+		fails    bool
+		requests int64 // in a minute, at most
+	}{"failing": {true, 20}, "flooding": {false, 150}} {
+		synctest.Test(t, func(t *testing.T) {
+			var requests atomic.Int64
+			r, err := parseRPC("http://node")
+			must(t, err)
+			r.client.Transport = answering(func(r *http.Request) (int, string) {
+				height := 1000 * requests.Add(1)
+				if c.fails {
+					return http.StatusTooManyRequests, ""
+				}
+				status, body := emptyChain(r, height)
+				if r.URL.Path == "/commit" {
+					body += strings.Repeat(" ", maxRPCAnswer/2)
+				}
+				return status, body
+			})
+			go (&watcher{chain: chainConfig{ID: chain, key: ed25519.GenPrivKey()}, rpc: r}).run(t.Context())
+			<-time.After(time.Minute)
+			if n := requests.Load(); n > c.requests || n < c.requests/2 {
+				t.Errorf("%s: %d requests", name, n)
+			}
+		})
+	}
+}
+
+// An RPC with a rate limit refuses some requests. The watch goes on where it was.
+func TestWatchCatchesUpAtARateLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, err := parseRPC("http://node")
+		must(t, err)
+		requests := 0
+		r.client.Transport = answering(func(r *http.Request) (int, string) {
+			if requests++; requests%20 == 0 {
+				return http.StatusTooManyRequests, ""
+			}
+			return emptyChain(r, 1000)
+		})
+		w := &watcher{chain: chainConfig{ID: chain, key: ed25519.GenPrivKey()}, rpc: r}
+		go w.run(t.Context())
+		<-time.After(time.Minute)
+		if height := w.status().height; height != 1000 {
+			t.Errorf("it is at height %d", height)
+		}
+	})
+}
+
+// A provider's URL has a password, and an API key in its path and in its query. All arrive, and no output has them.
+func TestSecretsOfAnRPC(t *testing.T) {
+	t.Parallel()
+	key := ed25519.GenPrivKey()
+	c := &fakeChain{id: chain, address: key.PubKey().Address().String(), height: 100}
+	const echo = -1
+	var answer atomic.Int32 // a status, or echo
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, password, _ := r.BasicAuth()
+		if answer.Load() == echo {
+			link, _, _ := http.NewResponseController(w).Hijack()
+			_, _ = fmt.Fprintf(link, "GET %s HTTP/1.1\r\n\r\n", r.URL)
+			_ = link.Close()
+			return
+		}
+		if status := int(answer.Load()); status != 0 || password != "SECRET1" || r.FormValue("key") != "SECRET3" {
+			w.Header().Set("Location", r.URL.String())
+			http.Error(w, `{"error": "`+r.URL.String()+`"}`, max(status, http.StatusOK))
+			return
+		}
+		http.StripPrefix("/SECRET2", c).ServeHTTP(w, r)
+	}))
+	defer server.Close()
+	secret := strings.Replace(server.URL, "//", "//me:SECRET1@", 1) + "/SECRET2/?key=SECRET3"
+	h := newHost(t, key, chainConfig{ID: chain, Node: "tcp://" + freeAddress(t), RPC: []string{secret}})
+	h.start()
+	h.prints("from now on", "import", "--from-chain")
+
+	var all strings.Builder
+	note := func(args ...string) {
+		out, err := h.do(args...)
+		fmt.Fprintln(&all, out, err)
+	}
+	for status, text := range map[int32]string{
+		200: "no valid result", 302: "status 302", 429: "status 429", echo: "no valid answer",
+	} {
+		answer.Store(status)
+		h.reports(reasonUnwatched, verdictCritical, text)
+		note("status")
+		note("import", "--from-chain")
+	}
+	server.Close()
+	note("import", "--from-chain")
+	note("import", "--from-chain", "--rpc", "ftp"+secret)
+	h.edit(func(c *config) { c.Chains[0].RPC = []string{"ftp" + secret} })
+	note("status")
+	write(t, h.config(), fmt.Sprintf(`{"chains": [{"rpc": %q}]}`, secret))
+	note("status")
+	if text := all.String() + h.log.String(); strings.Contains(text, "SECRET") || !strings.Contains(text, "127.0.0.1") {
+		t.Error(text)
+	}
+}
