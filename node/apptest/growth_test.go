@@ -175,7 +175,6 @@ func TestSeriesStopsAtTheGrowthLimit(t *testing.T) {
 				t.Errorf("%d bytes each: %.0f are left", size, left)
 			}
 			c.Send("bob", toNewAccount(0))
-			c.nodes[0].SetChainLimit(1, 1)
 			c.Propose("2")
 		})
 	}

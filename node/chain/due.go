@@ -306,6 +306,10 @@ func (b *blockBuilder) addScheduled(w *scheduledMessage) error {
 	return err
 }
 
+func noRoomFault() *TxError {
+	return txErrorf(Rejected, "limits.chain_bytes has no room for the writes of the messages that are due")
+}
+
 func shortReason(text string) string {
 	return cmp.Or(strings.ToValidUTF8(text[:min(len(text), maxReasonBytes)], ""), "an error without a text")
 }
@@ -329,6 +333,12 @@ func (b *blockBuilder) tryDue(typ string, m dueMessage) (fault *TxError, refused
 	if m.Postponed == "" && slices.Contains(b.spec.Disabled, typ) {
 		return disabledFault(typ), true, nil
 	}
+	// The steps of a migration are small and end by themselves. The other two forms write next to nothing.
+	needsRoom := typ != "" && m.Failed == "" && m.Postponed == ""
+	if needsRoom && b.undoneAccesses >= maxDueAccesses {
+		// Undone work is in no block, so W2 does not bound it. The rest waits untried, and the clients follow.
+		return noRoomFault(), true, nil
+	}
 	if err := b.announce(tx, func() string { return typ }); err != nil {
 		return nil, false, err
 	}
@@ -338,11 +348,11 @@ func (b *blockBuilder) tryDue(typ string, m dueMessage) (fault *TxError, refused
 	if err = cmp.Or(err, b.announce(nil, nil)); fault != nil || err != nil {
 		return fault, false, err
 	}
-	if m.Failed == "" && m.Postponed == "" && !b.admitsWrites(tx) {
+	if needsRoom && !b.admitsWrites(tx) {
+		b.undoneAccesses += ex.due.accesses - progress.accesses
 		ex.undo()
 		ex.due = progress
-		b.closed = true // the followers do not repeat this work, so nothing else bounds it
-		return txErrorf(Rejected, "limits.chain_bytes has no room for its writes"), true, nil
+		return noRoomFault(), true, nil
 	}
 	b.txs = append(b.txs, tx.raw)
 	b.format.bytes -= tx.Size()

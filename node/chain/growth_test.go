@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 )
 
 // store writes Count values of a size.
@@ -84,5 +85,28 @@ func TestGrowthCountsWhatATransactionWrites(t *testing.T) {
 	if results[0].Outcome != OutcomeIncluded || results[1].Err == nil || results[1].Err.Kind != ChainLimit ||
 		results[2].Outcome != OutcomeIncluded || l.state.ResultBytes() > 610_000 {
 		t.Errorf("%+v, %d bytes", results, l.state.ResultBytes())
+	}
+}
+
+// Scheduled messages without room are postponed, with little work for each block, and clients do not wait for them.
+func TestScheduledWithoutRoomIsPostponed(t *testing.T) {
+	executed := 0
+	heavy := OnTime("heavy", func(ctx *Context, _ stop) error {
+		executed++
+		return executeStore(ctx, store{1, 600_000})
+	})
+	many := On("many", func(ctx *Context, f fill) (err error) {
+		for n := f.From; n < f.To && err == nil; n++ {
+			_, err = ctx.At(ctx.Time(), map[string]any{"type": "heavy", "timer": 0})
+		}
+		return err
+	})
+	l := newTimeline(t, newDiary("a", heavy, many))
+	l.send(fill{0, 2 * maxScheduled})
+	l.spec.Growth = room(100_000)
+	_, results := l.after(time.Second, l.tx(plan{In: 1e6}))
+	p, err := l.state.Postponed()
+	if err != nil || results[0].Outcome != OutcomeIncluded || p.Count != maxScheduled || executed != 2 {
+		t.Errorf("%+v, %+v, %d executed, %v", results[0], p, executed, err)
 	}
 }
