@@ -161,6 +161,25 @@ func TestWatchCatchesUpAtARateLimit(t *testing.T) {
 	})
 }
 
+func TestMissingCommitHidesNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, err := parseRPC("http://node")
+		must(t, err)
+		read := map[string]bool{}
+		r.client.Transport = answering(func(r *http.Request) (int, string) {
+			if r.FormValue("height") == "5" {
+				return http.StatusInternalServerError, ""
+			}
+			read[r.FormValue("height")] = true
+			return emptyChain(r, 10)
+		})
+		w := &watcher{chain: chainConfig{ID: chain, key: ed25519.GenPrivKey()}, rpc: r}
+		if next, err := w.readFrom(t.Context(), 0); err == nil || next != 4 || len(read) != 1+9 { // with /status
+			t.Errorf("it goes on at %d, and has read %v: %v", next, read, err)
+		}
+	})
+}
+
 // A provider's URL has a password, and an API key in its path and in its query. All arrive, and no output has them.
 func TestSecretsOfAnRPC(t *testing.T) {
 	t.Parallel()

@@ -82,11 +82,20 @@ func (w *watcher) readFrom(ctx context.Context, from int64) (int64, error) {
 	}
 	for height := oldest; height < node.Height; height++ {
 		if err := w.readHeight(ctx, height); err != nil {
+			w.readDown(ctx, node.Height-1, height)
 			return from, err
 		}
 		from = height
 	}
 	return node.Height, nil
+}
+
+// readDown judges the commits from a height down to above another one, up to the first error. So one commit that an RPC
+// lacks does not hide the later ones.
+func (w *watcher) readDown(ctx context.Context, height, above int64) {
+	for height > above && w.readHeight(ctx, height) == nil {
+		height--
+	}
 }
 
 func (w *watcher) readHeight(ctx context.Context, height int64) error {
