@@ -174,6 +174,7 @@ func (ex *execution) reopen(b *Config, p *Progress, event uint64) error {
 	}
 	funds := p.funds(b, w.Token)
 	funds.Open = plus(funds.Open, w.Amount)
+	funds.Returned = 0 // a true return is attested again
 	ex.Emit(EventReopened, w.eventFields(b))
 	return errors.Join(ex.Set(key, nil), ex.Set(bridgeItemKey(b.Name, bridgeEnds, id), nil), ex.setWithdrawal(b, w))
 }
