@@ -103,13 +103,13 @@ func New(urls []string, opts Options) (*Client, error) {
 	}
 	c := &Client{opts: opts, gatherers: map[string]*gatherer{}}
 	c.signers.list = opts.Signers
-	for i, text := range urls {
+	for _, text := range urls {
+		if strings.ContainsAny(text, "@?#") { // errors name a node by its address, so that must have no secret
+			return nil, errors.New("client: an API address must have no user and no query: use a token")
+		}
 		u, err := url.Parse(strings.TrimSpace(text))
-		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.User != nil ||
-			u.RawQuery != "" || u.Fragment != "" {
-			// The text may have a password. For the same reason no address has one: errors name the node by it.
-			return nil, fmt.Errorf("client: API address %d must look like http://host:port, without a user or a query",
-				i+1)
+		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
+			return nil, fmt.Errorf("client: API address %q: must look like http://host:port", text)
 		}
 		c.urls = append(c.urls, strings.TrimRight(u.String(), "/"))
 	}

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -27,28 +28,32 @@ func (e *FieldError) Error() string {
 	return fmt.Sprintf("%s is %s: want %s", e.Field, HideURLSecrets(value), e.Want)
 }
 
-// quotedURL matches a URL up to the end of the quoted string that contains it. A user with a password counts as its
-// beginning, too.
-var quotedURL = regexp.MustCompile(`(\w+://|\w+:[^"\\\s,/@]+@)(?:[^"\\]|\\.)*`)
+var (
+	quotedString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	// urlLike matches a text with a URL, also with a mistyped scheme or with none before a user and a password.
+	urlLike = regexp.MustCompile(`://|^(?i:https?):|^\w+:.*@.*:\d`)
+)
 
 // HideURLSecrets returns a text with quoted strings, such as JSON, without the parts of their URLs that may be a
 // password or an API key: the user, the query, and the path unless that names a database or a bucket's
 // prefix. A URL that loses a part is not valid any more, so no config check accepts it.
 func HideURLSecrets(text string) string {
-	return quotedURL.ReplaceAllStringFunc(text, func(whole string) string {
-		u, err := url.Parse(strings.TrimSuffix(whole, ":*")) // any port, in api.origins
-		if err == nil && u.Host == "" && u.Opaque == "" && u.User == nil && u.RawQuery == "" {
-			return whole // a local path
+	return quotedString.ReplaceAllStringFunc(text, func(quoted string) string {
+		value := quoted[1 : len(quoted)-1] // a URL with an escape in it is hidden, in part or as a whole
+		if !urlLike.MatchString(value) {
+			return quoted
 		}
+		u, err := url.Parse(strings.TrimSuffix(value, ":*")) // any port, in api.origins
 		// A password with a slash or a question mark would look like a host and a path.
-		if err != nil || u.Host == "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
-			return "(a hidden URL)"
+		if err != nil || u.Opaque != "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
+			return `"(a hidden URL)"`
 		}
-		harmlessPath := strings.Trim(u.Path, "/") == "" || u.Scheme == "s3" || strings.HasPrefix(u.Scheme, "postgres")
+		harmlessPath := strings.Trim(u.Path, "/") == "" ||
+			slices.Contains([]string{"postgres", "postgresql", "sqlite", "s3"}, u.Scheme)
 		if harmlessPath && u.User == nil && u.RawQuery == "" && u.Fragment == "" {
-			return whole
+			return quoted
 		}
-		return u.Scheme + "://" + u.Host + " (the rest is hidden)"
+		return strconv.Quote(u.Scheme + "://" + u.Host + " (the rest is hidden)")
 	})
 }
 
