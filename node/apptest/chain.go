@@ -84,7 +84,7 @@ func (c *Chain) checkAtEnd() {
 	if err := executeAgain(c.ex, c.indexer.first, c.blocks); err != nil {
 		c.t.Fatalf("%s: %v", notDeterministic, err)
 	}
-	if err := checkState(c.ex, c.state, c.state.AppVersion()); err != nil {
+	if err := checkState(c.t.Context(), c.ex, c.state, c.state.AppVersion()); err != nil {
 		c.t.Fatal(err)
 	}
 }

@@ -29,9 +29,9 @@ func executeAgain(ex *chain.Executor, st *chain.State, blocks []*block.Block) er
 
 // checkState returns an error unless a version lists all maps of a state, and can read each entry and each waiting
 // message.
-func checkState(ex *chain.Executor, st *chain.State, version string) error {
+func checkState(ctx context.Context, ex *chain.Executor, st *chain.State, version string) error {
 	// The context of a test has ended before its cleanup runs.
-	if err := ex.CheckState(context.Background(), st, version); err != nil {
+	if err := ex.CheckState(context.WithoutCancel(ctx), st, version); err != nil {
 		return fmt.Errorf("version %s cannot use the state after block %d: %w", version, st.Height(), err)
 	}
 	return nil

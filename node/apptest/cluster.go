@@ -129,7 +129,7 @@ func (c *Cluster) checkAtEnd() {
 	if err != nil || !ex.HasCode(st.AppVersion()) {
 		return // the test is about a program without that code
 	}
-	if err := checkState(ex, st, st.AppVersion()); errors.Is(err, chain.ErrMapChanged) {
+	if err := checkState(c.t.Context(), ex, st, st.AppVersion()); errors.Is(err, chain.ErrMapChanged) {
 		c.t.Error(err)
 	}
 	if p, _ := st.Postponed(); mapChanged(p.Reason) {

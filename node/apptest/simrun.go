@@ -420,7 +420,7 @@ func (r *simRun) apply(ctx context.Context, b *block.Block) {
 		}
 	}
 	r.checkRule(next)
-	r.checkState(next)
+	r.checkState(ctx, next)
 	if rec, err := r.ex.Record(parent, b); err == nil { // Apply has just read the same state
 		r.warnings.add(rec.Usage())
 	}
@@ -443,14 +443,14 @@ func (r *simRun) replay() {
 
 // checkState checks the maps of the version that has written a state, and those of the next one, which may come after
 // any block. During a migration the next one would have to wait for its end.
-func (r *simRun) checkState(st *chain.State) {
+func (r *simRun) checkState(ctx context.Context, st *chain.State) {
 	i := slices.IndexFunc(r.versions, func(a chain.App) bool { return a.CodeVersion() == st.AppVersion() })
 	versions := r.versions[i:min(i+2, len(r.versions))]
 	if st.Migration() != nil {
 		versions = versions[:1]
 	}
 	for _, v := range versions {
-		if err := checkState(r.ex, st, v.CodeVersion()); err != nil {
+		if err := checkState(ctx, r.ex, st, v.CodeVersion()); err != nil {
 			r.fail(unreadableMap, "%v", err)
 		}
 	}

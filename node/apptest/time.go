@@ -94,7 +94,7 @@ func (c *Chain) Upgrade(next chain.App) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	if err := checkState(ex, c.state, next.CodeVersion()); err != nil {
+	if err := checkState(c.t.Context(), ex, c.state, next.CodeVersion()); err != nil {
 		c.t.Fatal(err)
 	}
 	if _, err := ex.TryMigrate(c.t.Context(), c.state, next.CodeVersion()); err != nil {

@@ -119,8 +119,10 @@ func TestSuspectIsConvictedAlone(t *testing.T) {
 	w := newWorld(t)
 	both, other := []*chain.Tx{w.tx(0, 0), w.tx(1, 0)}, []*chain.Tx{w.tx(2, 0)}
 	var s poisonTxs
-	if s.suspect(both) || s.suspect(both) || s.suspect(other) {
-		t.Error("a transaction is convicted with others, or by its first block")
+	for i, txs := range [][]*chain.Tx{both, both, other} {
+		if s.suspect(txs) {
+			t.Errorf("block %d: a transaction is convicted with others, or by its first block", i)
+		}
 	}
 	if n := s.together(both); n != 1 || !s.suspect(both[:n]) {
 		t.Errorf("%d suspects are built together, or the first one is not convicted alone", n)
