@@ -161,7 +161,7 @@ func (n *Node) selfStatus() api.NodeReport {
 		RetainsFrom: n.cfg.Retention.LowestBlock(s.Height), Fingerprints: n.base.Fingerprints,
 	}
 	if s.Height > 0 {
-		r.Base = max(s.Base, n.base.OldEvents.Reached(), 1)
+		r.Base = max(s.Base, n.base.Backfill.Reached(), 1)
 	}
 	r.Backup = n.backups.Newest()
 	r.FreeBytes = n.health.FreeBytes()

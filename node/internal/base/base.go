@@ -61,7 +61,7 @@ type Base struct {
 	History   *repair.History
 	Scrubber  *repair.Scrubber
 	Installer *catchup.Installer
-	OldEvents *catchup.OldEvents
+	Backfill  *catchup.Backfill
 	Sync      *statesync.Server
 	role      Role
 	server    *server.Server
@@ -190,7 +190,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 	b.History = repair.NewHistory(head.Others, b.Repairer)
 	b.Scrubber = repair.NewScrubber(cfg.Scrub, b.Repairer, genesis)
 	b.Installer = catchup.NewInstaller(cfg.Sync, b.CatchupDeps())
-	b.OldEvents = &catchup.OldEvents{Deps: b.CatchupDeps()}
+	b.Backfill = catchup.NewBackfill(b.CatchupDeps())
 	b.Backend.Reader = reads.New(reads.Config{
 		Store: b.Store, Final: final, History: b.History, Executor: b.Executor, Repairer: b.Repairer,
 		Leader: head.Others, Node: head.Node, Supervisor: cfg.Supervisor, Logger: cfg.Logger,
@@ -277,8 +277,7 @@ func (b *Base) Go(tasks ...func(context.Context)) {
 // StartTasks starts repair, catch-up, the monitor and the services. Call it before Run. The services end with ctx
 // already, so that a submitter starts no payment while the node stops.
 func (b *Base) StartTasks(ctx context.Context) {
-	backfill := catchup.NewBackfill(b.CatchupDeps())
-	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, backfill.Run, b.OldEvents.Run, b.monitor)
+	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, b.monitor)
 	for _, s := range b.services {
 		b.Go(func(task context.Context) {
 			task, cancel := context.WithCancel(task)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -51,14 +50,14 @@ func (im *importer) add(ctx context.Context, b archive.OldBlock) error {
 	if b.Height() > 0 && b.Precedes(im.lowest, im.signers) {
 		im.lowest = b.Block
 		im.blocks = append(im.blocks, b.Final)
-		im.bytes += b.Block.Size() + blockCost
+		im.bytes += b.Block.Size()
 	}
 	// The store may have the block without its events: the block of a state, or one of an interrupted import.
 	if b.Events != nil && b.Height() >= im.lowest.Header.Height {
 		im.events = append(im.events, b.Events)
 		im.bytes += b.Events.Size()
 	}
-	if im.bytes < batchBytes {
+	if len(im.blocks) < batchBlocks && im.bytes < batchBytes {
 		return nil
 	}
 	return im.flush(ctx)
@@ -88,7 +87,7 @@ func (im *importer) flush(ctx context.Context) error {
 		return err
 	}
 	im.result.Blocks += uint64(len(blocks))
-	wait.Sleep(ctx, time.Duration(bytes)*time.Second/backfillRate)
+	wait.Sleep(ctx, backfillPause(bytes))
 	return errors.Join(im.prependEvents(ctx, events), ctx.Err())
 }
 
@@ -98,15 +97,13 @@ func (im *importer) prependEvents(ctx context.Context, candidates []*block.Event
 	if err != nil || below == 0 {
 		return err
 	}
-	for _, e := range candidates {
-		if e.Height >= below || e.Hash() != want {
-			continue
-		}
-		if err := im.Store.PrependEvents(below, e); err != nil {
+	if linked := linkedEvents(candidates, below, want); len(linked) > 0 {
+		if err := im.Store.PrependEvents(below, linked); err != nil {
 			return err
 		}
-		below = e.Height
-		want = e.Previous
+		oldest := linked[len(linked)-1]
+		below = oldest.Height
+		want = oldest.Previous
 	}
 	if want.IsZero() {
 		return im.Store.PrependEvents(below, nil)

@@ -46,7 +46,7 @@ func TestGoldenMessages(t *testing.T) {
 		{Name: "no-states", Bytes: (&stateList{chainID: "test", genesis: block.Hash{1}}).encode()},
 		{Name: "block", Bytes: appendFinal(nil, block.Final{Block: b, Signature: block.Signature{7}, CTerm: 5})},
 		{Name: "header", Bytes: appendFrame(nil, header.Encode())},
-		{Name: "events", Bytes: events.Encode()},
+		{Name: "events", Bytes: appendEvents(nil, events)},
 		{Name: "state-nodes", Bytes: nodes},
 		{Name: "state-root", Bytes: root[:]},
 		{Name: "position", Bytes: []byte(position{0, 9, 15}.String())},
