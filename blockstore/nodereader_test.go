@@ -69,3 +69,37 @@ func TestNodeReader(t *testing.T) {
 		t.Errorf("%d nodes found", found)
 	}
 }
+
+// A reader returns nodes of any size, and keeps only a bounded number of small ones.
+func TestNodeReaderIsBounded(t *testing.T) {
+	s := mustOpen(t, vfs.NewMem())
+	const last = 2 * keptRuns * runNodes
+	node := func(id merkle.NodeID) []byte {
+		if id%1000 == 7 {
+			return bytes.Repeat([]byte{byte(id)}, 2*runBytes)
+		}
+		return []byte{byte(id)}
+	}
+	w := &backgroundWrite{}
+	for id := merkle.NodeID(1); id <= last; id++ {
+		w.set = append(w.set, pair{seqKey(spaceNode, uint64(id)), node(id)})
+	}
+	if err := s.writeBackground(w, false); err != nil {
+		t.Fatal(err)
+	}
+	n, err := s.NewNodeReader()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for id := merkle.NodeID(last); id > 0; id-- {
+		if got, err := n.Node(id); err != nil || !bytes.Equal(got, node(id)) {
+			t.Fatalf("node %d: %d bytes, %v", id, len(got), err)
+		}
+	}
+	if len(n.runs) > keptRuns || n.runs[0][7] != nil {
+		t.Errorf("%d runs, and %d bytes of a large node", len(n.runs), len(n.runs[0][7]))
+	}
+	if err := n.Close(); err != nil {
+		t.Error(err)
+	}
+}

@@ -55,6 +55,14 @@ func (p *SubtreeWriter) Add(enc []byte) error {
 		return fmt.Errorf("%w: %w", ErrWrongNode, err)
 	}
 	p.pending = p.pending[:len(p.pending)-1]
+	if len(node.Children) == 0 { // most nodes are leaves, which need not wait
+		id, err := p.put(&frame{enc: enc})
+		if err != nil {
+			return err
+		}
+		p.addChildID(id)
+		return p.writeComplete()
+	}
 	for _, k := range slices.Backward(node.Children) {
 		p.pending = append(p.pending, wanted{node.Below(pos, k), k.Hash})
 	}

@@ -19,7 +19,7 @@ type Child struct {
 
 // NodeHeader is the part of a node that describes the tree.
 type NodeHeader struct {
-	// Path is the node's own path, one nibble per byte.
+	// Path is the node's own path, one nibble per byte. It leads to the children, so it is nil for a leaf.
 	Path []byte
 	// Children are the node's children, lowest nibble first.
 	Children []Child
@@ -42,6 +42,9 @@ func ReadNode(enc []byte, depth int) (NodeHeader, error) {
 	}
 	if err != nil {
 		return NodeHeader{}, fmt.Errorf("read state node: %w", err)
+	}
+	if n.bitmap == 0 {
+		return NodeHeader{}, nil
 	}
 	out := NodeHeader{Path: n.path().nibbles(), Children: make([]Child, 0, bits.OnesCount16(n.bitmap))}
 	for nibble, child := range n.children() {
@@ -83,25 +86,42 @@ func (m *Map) NodeAt(pos []byte) ([]byte, error) {
 }
 
 // refAt returns the reference to the node at a position, and false if there is none.
-func (m *Map) refAt(pos []byte) (r ref, ok bool, err error) {
-	at := 0
-	for r, ok = m.rootRef(); ok && at < len(pos); at++ {
-		n, err := m.tree.load(r, at)
-		if err != nil {
-			return ref{}, false, err
-		}
-		own := n.path().nibbles()
-		at += len(own)
-		if at >= len(pos) || !bytes.Equal(pos[at-len(own):at], own) {
-			return ref{}, false, nil
-		}
-		r, ok = n.child(pos[at] & 0x0f)
+func (m *Map) refAt(pos []byte) (ref, bool, error) {
+	if m.root == nil {
+		return ref{}, false, nil
 	}
-	return r, ok, nil
+	p, err := m.tree.descend(placedRef{ref: ref{link: m.root}}, pos)
+	return p.ref, err == nil && p.depth == len(pos), err
+}
+
+// placedRef is the reference to a node with the length of its position.
+type placedRef struct {
+	ref
+	depth int
+}
+
+// descend returns the lowest node whose position is pos or a prefix of it. It begins with p, which is such a node.
+func (t *tree) descend(p placedRef, pos []byte) (placedRef, error) {
+	for p.depth < len(pos) {
+		n, err := t.load(p.ref, p.depth)
+		if err != nil {
+			return placedRef{}, err
+		}
+		end := p.depth + int(n.pathLen)
+		if end >= len(pos) || !bytes.Equal(pos[p.depth:end], n.path().nibbles()) {
+			break
+		}
+		child, ok := n.child(pos[end] & 0x0f)
+		if !ok {
+			break
+		}
+		p = placedRef{child, end + 1}
+	}
+	return p, nil
 }
 
 // Walk calls fn in pre-order for each node of the subtree at pos, until fn returns false. It skips positions before
-// from; a nil from skips nothing. fn may keep its arguments.
+// from; a nil from skips nothing. fn must not modify or keep enc.
 func (m *Map) Walk(pos, from []byte, fn func(pos, enc []byte) bool) error {
 	r, ok, err := m.refAt(pos)
 	if !ok || err != nil {
@@ -120,7 +140,7 @@ func (t *tree) walk(r ref, pos, from []byte, fn func(pos, enc []byte) bool) (boo
 	if err != nil {
 		return false, err
 	}
-	if !above && !fn(pos, bytes.Clone(n.encoded())) {
+	if !above && !fn(pos, n.encoded()) {
 		return false, nil
 	}
 	for nibble, child := range n.children() {
@@ -134,23 +154,30 @@ func (t *tree) walk(r ref, pos, from []byte, fn func(pos, enc []byte) bool) (boo
 
 // below returns the position of a child of the node at pos.
 func (n *node) below(pos []byte, nibble byte) []byte {
-	return append(slices.Concat(pos, n.path().nibbles()), nibble)
+	return slices.Concat(pos, n.path().nibbles(), []byte{nibble})
 }
 
 // RetiredBy calls fn with the id of each stored node of m that next does not have under the same id at the same
 // position, until fn fails. It does not read shared subtrees.
 func (m *Map) RetiredBy(next *Map, fn func(id NodeID) error) error {
-	if m.root == nil {
+	switch {
+	case m.root == nil:
 		return nil
+	case next.root == nil:
+		return m.tree.eachNode(ref{link: m.root}, 0, fn)
 	}
-	return m.tree.retiredBy(ref{link: m.root}, nil, next, fn)
+	return m.tree.retiredBy(ref{link: m.root}, nil, next.tree, placedRef{ref: ref{link: next.root}}, fn)
 }
 
-func (t *tree) retiredBy(r ref, pos []byte, next *Map, fn func(id NodeID) error) error {
+// retiredBy visits the subtree at pos. other is a node of next at or above that position.
+func (t *tree) retiredBy(r ref, pos []byte, next *tree, other placedRef, fn func(id NodeID) error) error {
+	other, err := next.descend(other, pos)
+	if err != nil {
+		return err
+	}
 	if own := r.storedID(); own != 0 {
-		_, id, ok, err := next.At(pos)
-		if err != nil || ok && id == own {
-			return err
+		if other.depth == len(pos) && other.storedID() == own {
+			return nil
 		}
 		if err := fn(own); err != nil {
 			return err
@@ -161,7 +188,7 @@ func (t *tree) retiredBy(r ref, pos []byte, next *Map, fn func(id NodeID) error)
 		return err
 	}
 	for nibble, child := range n.children() {
-		if err := t.retiredBy(child, n.below(pos, nibble), next, fn); err != nil {
+		if err := t.retiredBy(child, n.below(pos, nibble), next, other, fn); err != nil {
 			return err
 		}
 	}

@@ -3,7 +3,6 @@ package statesync
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"net/url"
 
@@ -91,8 +90,8 @@ func (n *nodeStream) feed(part *blockstore.SubtreeWriter) (complete bool, err er
 	}
 }
 
-// fetchSubtree fetches a subtree that has no local nodes. If the subtree turns out to be large, fetchSubtree splits it
-// and keeps what has arrived.
+// fetchSubtree fetches all nodes of a subtree. If the subtree turns out to be large, fetchSubtree splits it and
+// keeps what has arrived.
 func (s *scheduler) fetchSubtree(a *attempt) error {
 	task := a.task
 	for {
@@ -162,7 +161,7 @@ func (n *nodeStream) large(task *subtreeTask) (merkle.NodeHeader, bool, error) {
 		return merkle.NodeHeader{}, false, err
 	}
 	rest := n.resumeAt[len(task.pos):]
-	if len(rest) <= len(node.Path) {
+	if len(node.Children) == 0 || len(rest) <= len(node.Path) {
 		return node, false, nil
 	}
 	here, part := 0.0, 1.0/16
@@ -234,11 +233,11 @@ func (s *scheduler) fetchTopNode(a *attempt) error {
 	if err != nil {
 		return err
 	}
+	if len(node.Children) == 0 { // the stored parts are of a state that had more entries here
+		return s.fetchSubtree(a)
+	}
 	if !s.claim(a) {
 		return nil
-	}
-	if len(node.Children) == 0 {
-		return fmt.Errorf("%w: stored parts below a node without children", errStore)
 	}
 	s.push(s.split(task, enc, &node)...)
 	return nil
