@@ -269,9 +269,9 @@ func (i *Installer) offer(ctx context.Context) (statesync.Offer, error) {
 // checkWorth returns errBlocksAreBetter if the state of a height is not worth its transfer.
 //
 // The rule counts blocks. Up to the distance between two checkpoints a node executes the missing blocks. Beyond that it
-// installs the state: only the difference to its own state is sent, a few nodes of the tree for each missed
-// transaction, without bodies and signatures. That is less than the blocks, except after a large genesis, which is a
-// checkpoint itself.
+// installs the state, which costs at most as much as the difference to its own state: a few nodes of the tree for each
+// missed transaction, without bodies and signatures. That is less than the blocks, except after a large genesis, which
+// is a checkpoint itself.
 func (i *Installer) checkWorth(h block.Height) error {
 	own, blocked := i.deps.Chain.Height(), i.obstacle().Height > 0
 	switch {

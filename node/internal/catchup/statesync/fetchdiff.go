@@ -39,7 +39,8 @@ func (n nodeSet) below(pos position) nodeSet {
 }
 
 // fetchDiff fetches the nodes of a subtree that differ from the local state, level by level. Below a node with the same
-// hash as the local one it fetches nothing.
+// hash as the local one it fetches nothing. If the difference turns out to be large, the attempt begins again with the
+// whole subtree.
 func (s *scheduler) fetchDiff(a *attempt) error {
 	task := a.task
 	s.mu.Lock()
@@ -50,6 +51,13 @@ func (s *scheduler) fetchDiff(a *attempt) error {
 	}
 	have := map[string]merkle.NodeID{}
 	for {
+		m, err := s.chooseMethod(a, nodes.size())
+		if err != nil {
+			return err
+		}
+		if m == wholeSubtrees {
+			return s.process(a)
+		}
 		missing, linked, err := s.planDiff(task, nodes, have)
 		if err != nil {
 			return err

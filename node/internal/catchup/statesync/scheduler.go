@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -62,6 +63,7 @@ type scheduler struct {
 	root     block.Hash
 	wg       sync.WaitGroup
 	finished chan struct{} // closed at the end
+	method   atomic.Int32  // see chooseMethod
 
 	mu           sync.Mutex
 	todo         []*subtreeTask // the next task is the last one

@@ -103,7 +103,7 @@ func TestTransferOddKeys(t *testing.T) {
 	w.checkStore(fs, s, b)
 }
 
-// With an older state in the store, the transferred data is proportional to the changes.
+// With an older state in the store, the transferred data is proportional to small changes.
 func TestTransferDifference(t *testing.T) {
 	n := fewer(10_000)
 	w := newWorld(t, 2)
@@ -114,7 +114,7 @@ func TestTransferDifference(t *testing.T) {
 	w.mustSync(c, s)
 	all := c.Progress()
 	last := uint64(0)
-	for round, part := range []int{1, n / 1000, n / 100, n / 10} {
+	for round, part := range []int{1, n / 1000, n / 200} {
 		changes := accounts(part, 1, uint64(round)+1)
 		changes = append(changes, accounts(part/2, uint64(round)+50, 0)...) // new ones
 		b := w.add(changes, 0, 1)
@@ -276,6 +276,31 @@ func TestTransferContinues(t *testing.T) {
 		t.Errorf("%d of %d bytes were fetched again", got.Load(), all)
 	}
 	w.checkStore(crashed, s, b)
+}
+
+// The next transfer may be of a state that has a single entry where the interrupted one has stored parts.
+func TestTransferContinuesWithASmallerState(t *testing.T) {
+	w := newWorld(t, 1)
+	all := accounts(1000, 1, 0)
+	w.add(all, 0)
+	fs := vfs.NewMem()
+	s := w.newStore(fs)
+	c := w.smallClient(w.config(w.peer("a", w.smallServer(0))))
+	o, err := c.Newest(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	writer, _, err := c.Transfer(t.Context(), s, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	writer.Close() // without an install
+	for i := range all {
+		all[i].Delete = true
+	}
+	b := w.add(all[1:], 0)
+	w.mustSync(c, s)
+	w.checkStore(fs, s, b)
 }
 
 // An error of the local disk ends the transfer and is not attributed to a peer.

@@ -1,0 +1,65 @@
+package statesync
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+// A node fetches whole subtrees if its own state has little of the new one, and otherwise only the difference.
+func TestTransferChoosesTheCheaperMethod(t *testing.T) {
+	const n = 6000
+	var smallMaps []merkle.Change // most of the top of the tree, and little of its bytes
+	for i := range 200 {
+		smallMaps = append(smallMaps, merkle.Change{Key: fmt.Appendf(nil, "%c/%d", 'b'+i%20, i), Value: []byte("old")})
+	}
+	changedMaps := slices.Clone(smallMaps)
+	for i := range changedMaps {
+		changedMaps[i].Value = []byte("new")
+	}
+	for name, test := range map[string]struct {
+		own, missed []merkle.Change
+		whole       bool
+	}{
+		"genesis":                 {accounts(100, 1, 0), accounts(n, 2, 0), true},
+		"a sixth is new":          {accounts(n/6*5, 1, 0), accounts(n/6, 2, 0), true},
+		"a few accounts changed":  {accounts(n, 1, 0), accounts(n/200, 1, 1), false},
+		"only small maps changed": {append(accounts(n, 1, 0), smallMaps...), changedMaps, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, 1)
+			w.add(test.own, 0)
+			server := w.smallServer(0)
+			var subtrees atomic.Int64
+			c := w.smallClient(w.config(w.peer("a", http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+				if strings.HasPrefix(r.URL.Path, pathState) {
+					subtrees.Add(1)
+				}
+				server.ServeHTTP(rw, r)
+			}))))
+			fs := vfs.NewMem()
+			s := w.newStore(fs)
+			w.mustSync(c, s)
+			subtrees.Store(0)
+			b := w.add(test.missed, 0)
+			w.mustSync(c, s)
+			if p := c.Progress(); (subtrees.Load() > 0) != test.whole || (p.Nodes > n) != test.whole {
+				t.Errorf("%d nodes, %d requests for whole subtrees", p.Nodes, subtrees.Load())
+			}
+			for more := true; more; { // so that the check finds nodes which were retired wrongly, or not at all
+				var err error
+				if more, err = s.PruneState(1, b.Header.Height); err != nil {
+					t.Fatal(err)
+				}
+			}
+			w.checkStore(fs, s, b)
+		})
+	}
+}
