@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"maps"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -106,6 +107,63 @@ func TestRestoreExecutesNothing(t *testing.T) {
 	}
 	if checkpoints != blocks/7 {
 		t.Errorf("%d checkpoints", checkpoints)
+	}
+}
+
+// A start merges the results of the older blocks. That hides no damaged result, and moves no checkpoint.
+func TestRestoreMergesResults(t *testing.T) {
+	const blocks, damaged = 3 * keepStates, 5
+	lastMerged := block.Height(blocks - keepStates)
+	for name, test := range map[string]struct {
+		at     block.Height
+		damage func(*block.Result)
+		merged block.Height
+	}{
+		"intact":       {merged: lastMerged},
+		"no write set": {damaged, func(r *block.Result) { r.WriteSet = []byte{} }, damaged - 1},
+		"wrong write set": {lastMerged, func(r *block.Result) {
+			r.WriteSet = bytes.Clone(r.WriteSet)
+			r.WriteSet[len(r.WriteSet)-1]++
+		}, 0},
+		"wrong events": {damaged, func(r *block.Result) {
+			r.Events = &block.Events{Height: r.Height, Previous: r.Events.Previous, List: slices.Repeat(r.Events.List, 2)}
+		}, 0},
+		"no events": {damaged, func(r *block.Result) { r.Events = nil }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			app := countingApp{executed: &atomic.Int64{}, made: &atomic.Int64{}}
+			w.ex = w.executor(w.genesis, app)
+			cfg := w.config(newRecorder())
+			cfg.State.CheckpointBlocks = blocks
+			genesis, err := w.restart(&cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			st := genesis
+			for h := block.Height(1); h <= blocks; h++ {
+				var b *block.Block
+				b, st = w.build(st, w.tx(0, uint64(h)-1))
+				w.commit(b)
+				result := st.Result()
+				if h == test.at {
+					test.damage(&result)
+				}
+				storetest.Write(t, w.store, blockstore.Batch{Results: []block.Result{result}})
+				w.sign(b)
+			}
+			if got := w.ex.RestoreMerged(genesis, lastMerged, w.store).Height(); got != test.merged {
+				t.Errorf("merged up to block %d, want %d", got, test.merged)
+			}
+			app.executed.Store(0)
+			restored, err := w.restart(&cfg)
+			if err != nil || restored.Root() != st.Root() || !restored.Map().Frozen() {
+				t.Fatalf("another state, or none for a checkpoint: %v", err)
+			}
+			if got := app.executed.Load(); got != int64(min(test.at, 1)) {
+				t.Errorf("%d blocks were executed", got)
+			}
+		})
 	}
 }
 
