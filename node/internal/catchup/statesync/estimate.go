@@ -18,9 +18,12 @@ const (
 
 const (
 	// wholeAbove is the share of a state's bytes from which the whole state costs less than its difference. For each
-	// node of a difference both sides search their stores, and that takes five to ten times as long as a node of a whole
+	// node of a difference both sides search their stores, and that takes several times as long as a node of a whole
 	// subtree. The bound is on the high side, because a difference also saves traffic and disk space.
 	wholeAbove = 0.2
+	// roomFactor is how many times the size of a whole state must be free on the disk. The store writes it to its log
+	// and to its tables, and the size is only an estimate.
+	roomFactor = 3
 	// sampledNodes is the number of nodes that an estimate reads on each level of the tree.
 	sampledNodes = 64
 )
@@ -31,25 +34,24 @@ func (s *scheduler) chooseMethod(a *attempt, fetched int) (method, error) {
 	if m := method(s.method.Load()); m != undecided || fetched <= s.c.sizes.piece/16 {
 		return m, nil
 	}
-	share, err := s.estimateDifference(a)
+	missing, all, err := s.estimateDifference(a)
 	if err != nil {
 		return undecided, err
 	}
 	m := byDifference
-	if share > wholeAbove {
+	if missing > wholeAbove*all && s.t.HasRoom(uint64(roomFactor*all)) {
 		m = wholeSubtrees
 	}
 	s.method.Store(int32(m))
-	s.c.cfg.Logger.Info().Float64("changed", share).Bool("whole", m == wholeSubtrees).
+	s.c.cfg.Logger.Info().Float64("changed", missing/all).Bool("whole", m == wholeSubtrees).
 		Msg("sync: compared the state with the own one")
 	return m, nil
 }
 
-// estimateDifference returns about which share of the state's bytes the newest checkpoint lacks. It walks the tree
-// level by level, and follows only a sample of each large level. Small parts of the tree end early, so the sample goes
-// to the large ones. All nodes are verified: a peer cannot influence the result.
-func (s *scheduler) estimateDifference(a *attempt) (float64, error) {
-	var missing, all float64
+// estimateDifference returns about how many bytes of the state the newest checkpoint lacks, and the size of the state.
+// It walks the tree level by level, and follows only a sample of each large level. Small parts of the tree end early,
+// so the sample goes to the large ones. All nodes are verified: a peer cannot influence the result.
+func (s *scheduler) estimateDifference(a *attempt) (missing, all float64, err error) {
 	weight := 1.0 // how many nodes of its level a node of the sample stands for
 	for level := []nodeRef{{hash: merkle.Hash(s.root)}}; len(level) > 0; {
 		var below []nodeRef
@@ -65,7 +67,7 @@ func (s *scheduler) estimateDifference(a *attempt) (float64, error) {
 			return storeError(err)
 		})
 		if err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		level = below
 		if len(below) > sampledNodes {
@@ -75,7 +77,7 @@ func (s *scheduler) estimateDifference(a *attempt) (float64, error) {
 			weight *= float64(len(below)) / sampledNodes
 		}
 	}
-	return missing / all, nil
+	return missing, all, nil
 }
 
 // eachNode calls visit with each node of a list. It fetches only those that the newest checkpoint lacks.

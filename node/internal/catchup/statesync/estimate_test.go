@@ -15,7 +15,7 @@ import (
 
 // A node fetches whole subtrees if its own state has little of the new one, and otherwise only the difference.
 func TestTransferChoosesTheCheaperMethod(t *testing.T) {
-	const n = 6000
+	const n, plenty = 6000, 1 << 30
 	var smallMaps []merkle.Change // most of the top of the tree, and little of its bytes
 	for i := range 200 {
 		smallMaps = append(smallMaps, merkle.Change{Key: fmt.Appendf(nil, "%c/%d", 'b'+i%20, i), Value: []byte("old")})
@@ -26,12 +26,14 @@ func TestTransferChoosesTheCheaperMethod(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		own, missed []merkle.Change
+		free        uint64
 		whole       bool
 	}{
-		"genesis":                 {accounts(100, 1, 0), accounts(n, 2, 0), true},
-		"a sixth is new":          {accounts(n/6*5, 1, 0), accounts(n/6, 2, 0), true},
-		"a few accounts changed":  {accounts(n, 1, 0), accounts(n/200, 1, 1), false},
-		"only small maps changed": {append(accounts(n, 1, 0), smallMaps...), changedMaps, false},
+		"genesis":                 {accounts(100, 1, 0), accounts(n, 2, 0), plenty, true},
+		"a sixth is new":          {accounts(n/6*5, 1, 0), accounts(n/6, 2, 0), plenty, true},
+		"the disk is nearly full": {accounts(n/6*5, 1, 0), accounts(n/6, 2, 0), 500_000, false},
+		"a few accounts changed":  {accounts(n, 1, 0), accounts(n/200, 1, 1), plenty, false},
+		"only small maps changed": {append(accounts(n, 1, 0), smallMaps...), changedMaps, plenty, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, 1)
@@ -44,7 +46,7 @@ func TestTransferChoosesTheCheaperMethod(t *testing.T) {
 				}
 				server.ServeHTTP(rw, r)
 			}))))
-			fs := vfs.NewMem()
+			fs := diskWithRoom{vfs.NewMem(), test.free}
 			s := w.newStore(fs)
 			w.mustSync(c, s)
 			subtrees.Store(0)
@@ -61,5 +63,47 @@ func TestTransferChoosesTheCheaperMethod(t *testing.T) {
 			}
 			w.checkStore(fs, s, b)
 		})
+	}
+}
+
+// diskWithRoom reports a fixed number of free bytes.
+type diskWithRoom struct {
+	vfs.FS
+	free uint64
+}
+
+func (d diskWithRoom) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{AvailBytes: d.free}, nil
+}
+
+// A peer that lies in any answer before the decision only costs time.
+func TestEstimateWithALiar(t *testing.T) {
+	w := newWorld(t, 1)
+	w.add(accounts(100, 1, 0), 0)
+	first, err := w.smallClient(w.config(w.peer("a", w.smallServer(0)))).Newest(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := w.add(accounts(600, 2, 0), 0)
+	for lie := int64(1); lie <= 4; lie++ { // two levels of the difference, and two of the estimate
+		fs := vfs.NewMem()
+		s := w.newStore(fs)
+		var answers atomic.Int64
+		change := func(rw http.ResponseWriter, _ *http.Request, _ int, body []byte) {
+			if answers.Add(1) == lie {
+				body[len(body)-1]++
+			}
+			_, _ = rw.Write(body)
+		}
+		server := tampered(w.smallServer(0), pathNodes, change)
+		c := w.smallClient(w.config(w.peer("a", server), w.peer("b", server)))
+		if _, err := install(t.Context(), c, s, first); err != nil {
+			t.Fatal(err)
+		}
+		w.mustSync(c, s)
+		if !slices.ContainsFunc(c.currentSources(), (*source).isBanned) {
+			t.Errorf("the lie in answer %d of %d was not noticed", lie, answers.Load())
+		}
+		w.checkStore(fs, s, b)
 	}
 }
