@@ -126,7 +126,8 @@ func TestRestoreMergesResults(t *testing.T) {
 			r.WriteSet[len(r.WriteSet)-1]++
 		}, 0},
 		"wrong events": {damaged, func(r *block.Result) {
-			r.Events = &block.Events{Height: r.Height, Previous: r.Events.Previous, List: slices.Repeat(r.Events.List, 2)}
+			r.Events = new(*r.Events)
+			r.Events.List = slices.Repeat(r.Events.List, 2)
 		}, 0},
 		"no events": {damaged, func(r *block.Result) { r.Events = nil }, 0},
 	} {
