@@ -75,7 +75,7 @@ func Default() Sections {
 		},
 		State: State{Keep: 4, CheckpointBlocks: 1000, CheckpointBytes: 64 << 20},
 		Scrub: Scrub{Interval: Duration(24 * time.Hour), BytesPerSecond: 4 << 20},
-		Sync:  Sync{Mode: ModeState, Rate: 32 << 20, Sources: []string{}},
+		Sync:  Sync{Mode: ModeState, Rate: 8 << 20, Sources: []string{}},
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 // minBurst is the largest part of an answer that Server.write sends at once.
 const minBurst = 64 << 10
 
-// rate limits the bytes that a server sends. Safe for concurrent use.
+// rate limits the bytes that a server sends or reads. Safe for concurrent use.
 type rate struct {
 	bucket pubsub.Value[limiter.Limiter] // set replaces it, so that parts that wait notice the new limit
 }
@@ -56,4 +56,37 @@ func (r *rate) wait(ctx context.Context, n int) error {
 			return nil
 		}
 	}
+}
+
+const (
+	// minReadRate lets a server read all of its answers long before their clients give up, also if it sends slowly.
+	minReadRate = 4 << 20
+	// readSlice is how many bytes of a state a request reads at once. That takes about a millisecond.
+	readSlice = 32 << 10
+	// lookUpBytes is about how many bytes of a whole subtree take as long to read as a single node.
+	lookUpBytes = 512
+)
+
+// readRateFor returns the limit for reading states on a server that sends so many bytes a second.
+func readRateFor(bytesPerSecond int64) int64 {
+	if bytesPerSecond <= 0 {
+		return 0
+	}
+	return max(bytesPerSecond, minReadRate)
+}
+
+// readPace spreads the reads of one request over time. Reading a state costs more CPU time than sending it. Without
+// pauses a few requests would occupy all cores until their answers are complete, and the node's clients would wait.
+type readPace struct {
+	rate  *rate
+	bytes int // since the last wait
+}
+
+// spend records a read, and waits after each readSlice. It returns an error if ctx ends before that.
+func (p *readPace) spend(ctx context.Context, bytes int) error {
+	if p.bytes += bytes; p.bytes < readSlice {
+		return nil
+	}
+	p.bytes = 0
+	return p.rate.wait(ctx, readSlice)
 }

@@ -2,6 +2,7 @@ package statesync
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -131,7 +132,7 @@ func (s *Server) serveSubtree(r *http.Request, head http.Header, buf []byte) (re
 		have, _, ok, err := st.m.At(pos)
 		if err == nil && ok && block.Hash(have) == hash {
 			var next position
-			if buf, next, err = s.walk(st, pos, from, buf); err == nil {
+			if buf, next, err = s.walk(r.Context(), st, pos, from, buf); err == nil {
 				if next != nil {
 					head.Set(headerNext, next[len(pos):].String())
 				}
@@ -147,7 +148,9 @@ func (s *Server) serveSubtree(r *http.Request, head http.Header, buf []byte) (re
 }
 
 // walk appends the nodes of a subtree from a position on. It returns the position to continue from, or nil at the end.
-func (s *Server) walk(st *openState, pos, from position, buf []byte) (_ []byte, next position, err error) {
+func (s *Server) walk(ctx context.Context, st *openState, pos, from position, buf []byte) (
+	_ []byte, next position, err error,
+) {
 	nodes, err := s.cfg.Store.NewNodeReader()
 	if err != nil {
 		return buf, nil, err
@@ -158,15 +161,18 @@ func (s *Server) walk(st *openState, pos, from position, buf []byte) (_ []byte, 
 		return buf, nil, err
 	}
 	first, most := len(buf), s.maxAnswer
+	pace := readPace{rate: s.readRate}
+	var ended error
 	err = m.Walk(pos, slices.Concat(pos, from), func(at, enc []byte) bool {
 		if len(buf) > first && len(buf)+4+len(enc)-first > most {
 			next = bytes.Clone(at)
 			return false
 		}
 		buf = appendFrame(buf, enc)
-		return true
+		ended = pace.spend(ctx, len(enc))
+		return ended == nil
 	})
-	return buf, next, err
+	return buf, next, errors.Join(err, ended)
 }
 
 // ignorePruned returns nil if err was caused by the pruning of the state during the read. Other errors are damage.
@@ -200,7 +206,7 @@ func (s *Server) serveNodes(r *http.Request, _ http.Header, buf []byte) (reply, 
 	if len(all) == 0 || all[0].Root != root {
 		return reply{}, statusErrorf(http.StatusNotFound, "no such state")
 	}
-	n := 0
+	n, pace := 0, readPace{rate: s.readRate}
 	for line := range strings.Lines(string(body)) {
 		pos, err := parsePosition(strings.TrimSuffix(line, "\n"))
 		if n++; err != nil || n > maxPositions {
@@ -217,6 +223,9 @@ func (s *Server) serveNodes(r *http.Request, _ http.Header, buf []byte) (reply, 
 			break
 		}
 		buf = appendFrame(buf, enc)
+		if err := pace.spend(r.Context(), max(len(enc), lookUpBytes)); err != nil {
+			return reply{}, err
+		}
 	}
 	return reply{body: buf}, nil
 }

@@ -82,6 +82,7 @@ type Server struct {
 	cfg       ServerConfig
 	mux       *http.ServeMux
 	rate      *rate
+	readRate  *rate // of states, see readPace
 	pruneLock *pruneLock
 	cache     *stateCache
 	bodies    sync.Pool // *[]byte of answers
@@ -112,7 +113,7 @@ func NewServer(cfg ServerConfig) *Server {
 		zstd.WithWindowSize(maxWindow))
 	invariant(err == nil, "compressor: %v", err)
 	s := &Server{
-		cfg: cfg, mux: http.NewServeMux(), rate: newRate(cfg.Rate),
+		cfg: cfg, mux: http.NewServeMux(), rate: newRate(cfg.Rate), readRate: newRate(readRateFor(cfg.Rate)),
 		members: fairshare.NewPool(int64(cfg.MaxRequests)), others: fairshare.NewPool(int64(cfg.MaxRequests)),
 		pruneLock: &pruneLock{chain: cfg.Chain, idle: holdIdle, max: holdMax},
 		cache:     &stateCache{store: cfg.Store}, encoder: zip, conns: newConnListener(), maxAnswer: pieceBytes,
@@ -196,7 +197,10 @@ func (s *Server) ServeConn(conn net.Conn, _ string) {
 func (s *Server) Sent() uint64 { return s.sent.Load() }
 
 // SetRate changes ServerConfig.Rate.
-func (s *Server) SetRate(bytesPerSecond int64) { s.rate.set(bytesPerSecond) }
+func (s *Server) SetRate(bytesPerSecond int64) {
+	s.rate.set(bytesPerSecond)
+	s.readRate.set(readRateFor(bytesPerSecond))
+}
 
 // Close closes the connections of ServeConn and releases the states. After it no request reads the store. It does not
 // wait until the answers to requests of ServeHTTP are sent.
