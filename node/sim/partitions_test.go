@@ -100,16 +100,22 @@ func (p *payer) heal() {
 // installs returns how many snapshots a node has installed.
 func (p *payer) installs(m *machine) float64 {
 	p.t.Helper()
+	return m.counter(p.t, "baton_sync_states_total")
+}
+
+// counter returns the value of a metric without labels.
+func (m *machine) counter(tb testing.TB, name string) float64 {
+	tb.Helper()
 	families, err := m.node().Gatherer().Gather()
 	if err != nil {
-		p.t.Fatal(err)
+		tb.Fatal(err)
 	}
 	for _, f := range families {
-		if f.GetName() == "baton_sync_states_total" {
+		if f.GetName() == name {
 			return f.GetMetric()[0].GetCounter().GetValue()
 		}
 	}
-	p.t.Fatal("no metric of the installed snapshots")
+	tb.Fatalf("no metric %s", name)
 	return 0
 }
 

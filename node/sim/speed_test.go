@@ -109,6 +109,26 @@ func TestSlowLeader(t *testing.T) {
 	}
 }
 
+// An idle cluster sends few pings, and still finds a leader that is far away.
+func TestIdleClusterPingsRarely(t *testing.T) {
+	inLab(t, ms, nil, func(l *lab) {
+		const sent, seconds = "baton_peer_sent_frames_total", 20
+		first := l.leader()
+		<-time.After(time.Minute) // until no block is recent
+		before := first.counter(t, sent)
+		<-time.After(seconds * time.Second)
+		// At the full rate the pings to two peers and the answers to theirs are 21 frames a second.
+		if frames := (first.counter(t, sent) - before) / seconds; frames > 15 {
+			t.Errorf("%.1f frames a second", frames)
+		}
+		l.distance(first, 40*ms)
+		l.await(20*time.Second, "another leader", func() bool {
+			leader := first.node().Status().Leader
+			return leader != "" && leader != first.id
+		})
+	})
+}
+
 // Nothing moves if all machines are equally slow, or for disturbances of two seconds.
 func TestEqualMachinesKeepTheLeader(t *testing.T) {
 	for words, slow := range slowdowns() {

@@ -241,7 +241,7 @@ func (r *Recorder) Cause() string {
 
 // Run records leaders, and members that become silent or return, until ctx ends.
 func (r *Recorder) Run(ctx context.Context) {
-	for wait.Sleep(ctx, lookEvery) {
+	for range wait.Ticks(ctx, lookEvery, nil) {
 		r.lookAtMembers()
 		r.lookAtLeaders()
 	}

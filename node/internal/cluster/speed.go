@@ -25,6 +25,10 @@ const (
 	pingEvery   = 190 * time.Millisecond
 	pingTimeout = 2 * time.Second
 	pingWindow  = 4 * time.Second
+	// idleTicks is the number of ticks from one ping to the next on an idle node. A few still fall into pingWindow.
+	idleTicks = 7
+	// idleJitter is far below the jitter that makes a node slow, so a few pings never decide that.
+	idleJitter = 10 * time.Millisecond
 	// maxJitter is the cost of one lost packet. Longer delays vary too much for a comparison.
 	maxJitter = 200 * time.Millisecond
 	// A node is slow when it has been behind for slowAfter, and until it has kept up as long. That is longer than
@@ -131,11 +135,13 @@ func (s *Speed) Run(ctx context.Context) {
 	defer pings.Wait()
 	tick := time.NewTicker(pingEvery)
 	defer tick.Stop()
-	for {
+	for ticks := 0; ; ticks++ {
 		select {
 		case due := <-tick.C:
-			for _, id := range s.cfg.Client.Connected() {
-				pings.Go(func() { s.ping(ctx, id, due) })
+			if ticks%idleTicks == 0 || !s.idle() {
+				for _, id := range s.cfg.Client.Connected() {
+					pings.Go(func() { s.ping(ctx, id, due) })
+				}
 			}
 			status := s.cfg.Election.Status()
 			r := s.measure(status.Cfg, s.cfg.Link.Stats(), time.Now())
@@ -144,6 +150,14 @@ func (s *Speed) Run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// idle reports whether a few pings are enough: there are no recent blocks, and no recent ping was delayed. Each ping
+// wakes both nodes, which is much of the work of an idle cluster.
+func (s *Speed) idle() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.blocks) == 0 && micros(s.newest().figures.Jitter) < idleJitter
 }
 
 // ping measures a request over the peer link, where a lost packet is a delay. The time begins when the request was due,
