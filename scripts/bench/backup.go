@@ -50,7 +50,8 @@ func runBackup(ctx context.Context, bed *testbed, args []string) error {
 	if err := errors.Join(b.configure(ctx), s.start(ctx)); err != nil {
 		return err
 	}
-	if s.nonces, err = load.Fill(ctx, chainID, s.addrs(), *accounts); err != nil {
+	s.nonces = make([]uint64, load.FillSenders)
+	if err := load.Fill(ctx, chainID, s.addrs(), s.nonces, 0, *accounts); err != nil {
 		return err
 	}
 	fmt.Printf("%d accounts, %d new blocks for each run; medians of %d rounds\n", *accounts, newBlocks, *rounds)
@@ -118,20 +119,6 @@ func (b *backupBench) measure(ctx context.Context, length uint64, rounds int) er
 	fmt.Printf("  %6d   %10.2f s   %.1f MB   %12.2f s   %8.1f ms   %.1f ms, x%.2f\n", length, median(cpu), median(sizes),
 		median(restores), before, after, after/before)
 	return nil
-}
-
-// grow adds blocks with one payment each.
-func (b *backupBench) grow(ctx context.Context, leader *launch.Node, blocks int) error {
-	probe, err := load.NewProbe(chainID, 0, b.addrs()[leader.Index], b.nonces[0])
-	if err != nil {
-		return err
-	}
-	defer probe.Close()
-	for ; blocks > 0 && err == nil; blocks-- {
-		_, err = probe.Send(ctx)
-	}
-	b.nonces[0] = probe.Nonce()
-	return err
 }
 
 // backUp runs one backup. It returns the CPU time of the command and of the node in seconds, and the saved bytes.

@@ -38,6 +38,8 @@ type report struct {
 	SignUs   float64       `json:"sign_us"`
 	FsyncMs  float64       `json:"fsync_ms"`
 	Systems  []string      `json:"systems"`
+	// SlowFsync was added to each fsync of the nodes. FsyncMs does not include it.
+	SlowFsync time.Duration `json:"slow_fsync_ns"`
 	// IdleCores is the number of cores that the nodes of each system use without any requests.
 	IdleCores map[string]float64 `json:"idle_cores"`
 	// Runs has the results by system, shape of the load and round.
@@ -72,7 +74,7 @@ func bench(ctx context.Context, bed *testbed, o options) error {
 	}
 	defer gen.close()
 	r := &report{
-		Cores: runtime.NumCPU(), Rounds: o.rounds, Measure: o.measure,
+		Cores: runtime.NumCPU(), Rounds: o.rounds, Measure: o.measure, SlowFsync: bed.slowFsync,
 		Runs: map[string]map[string][]*load.Result{}, IdleCores: map[string]float64{},
 	}
 	for _, s := range systems {

@@ -10,7 +10,8 @@
 // stopped with SIGSTOP while another system is measured, because idle validators use CPU time.
 //
 // The fsyncs of a transaction are the calls of fsync and fdatasync of all nodes. Counting makes these calls slower, so
-// it has a round of its own, with new clusters.
+// it has a round of its own, with new clusters. --slow-fsync holds each call for a fixed time. It shows how the systems
+// compare on a slower disk.
 //
 // The load generator is a process of its own, so that its CPU time is separate from that of the nodes. It measures one
 // system after the other. The order alternates between rounds (A B, B A, ...), so that other load on the machine
@@ -43,8 +44,10 @@
 // other nodes wait: until the first acknowledgement of a new transaction, and the longest time between two
 // acknowledgements. The embedded etcd runs in the same rounds, with short timeouts.
 //
-// `bench sync` creates many accounts, and then starts one node with an empty data directory. It reports the time until
-// that node is ready, beside a plain copy of as many bytes as the state has.
+// `bench sync` measures how a node catches up, at several sizes of the state: after kill -9, with an empty data
+// directory, and after it has missed the last sixth of the accounts. It reports the time until the node is ready, and
+// the CPU time of that node and of the others. For the empty node it also reports the old blocks, a plain copy of as
+// many bytes as the state has, and the latency of payments at the other nodes.
 //
 // `bench backup` creates many accounts, and backs the cluster up at two lengths of the chain. It reports the CPU time and
 // the bytes of a run, the CPU time of `baton restore`, and the latency of payments with and without a run.

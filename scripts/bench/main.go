@@ -65,6 +65,7 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 	fs.DurationVar(&o.profile, "profile", 5*time.Second,
 		"duration of a CPU profile of baton for each load of 512 transactions or more, in whole seconds; 0 for none")
 	fs.BoolVar(&o.fsyncs, "fsyncs", true, "count fsyncs in one more round, with new clusters")
+	fs.DurationVar(&bed.slowFsync, "slow-fsync", 0, "add this time to each fsync of all systems, like a slower disk")
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}

@@ -38,6 +38,9 @@ func (r *report) print(out io.Writer, shapes []load.Shape) {
 	fmt.Fprintf(out,
 		"\n%d cores, %d rounds of %v; Ed25519 verify %.1f us, sign %.1f us of CPU; append + fsync of a file %.2f ms\n",
 		r.Cores, r.Rounds, r.Measure, r.VerifyUs, r.SignUs, r.FsyncMs)
+	if r.SlowFsync > 0 {
+		fmt.Fprintf(out, "each fsync of a node takes %v longer\n", r.SlowFsync)
+	}
 	for _, s := range r.Systems {
 		fmt.Fprintf(out, "the idle nodes of %s use %.3f cores\n", s, r.IdleCores[s])
 	}

@@ -8,110 +8,130 @@ import (
 	"io"
 	"net"
 	"os"
-	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
 	"time"
-
-	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/bench/internal/load"
 )
 
-// syncTimeout bounds one fast sync.
-const syncTimeout = 10 * time.Minute
+// syncBench measures how nodes catch up, at one size of the state.
+type syncBench struct {
+	bed                      *testbed
+	accounts, blocks, rounds int
 
-// runSync measures the time until a node with an empty data directory is ready, beside a plain copy of as many bytes.
+	rows    []string                        // in the order of their first figure
+	figures map[string]map[string][]float64 // by row, system and round
+}
+
+// runSync measures a restart, an empty node and a node that was away, at several sizes of the state.
 func runSync(ctx context.Context, bed *testbed, args []string) error {
 	fs := bed.flags("bench sync", 17800)
 	fs.StringVar(&bed.baton, "baton", "bin/baton", "baton binary to measure")
-	accounts := fs.Int("accounts", 500_000, "number of accounts in the state")
-	rounds := fs.Int("rounds", 5, "number of rounds; the report has their medians")
+	fs.StringVar(&bed.before, "before", "", "second baton binary, measured in the same rounds")
+	sizes := fs.String("accounts", "300000,1000000", "numbers of accounts in the state, separated by commas")
+	blocks := fs.Int("blocks", 16_000, "number of old blocks with one payment each, at least 1000")
+	rounds := fs.Int("rounds", 3, "number of rounds at each size; the report has their medians")
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
-	s, err := bed.addBaton("baton", bed.baton, config.InitOptions{Out: filepath.Join(bed.dir, "baton"), Fund: funds()})
-	if err != nil {
-		return err
-	}
-	for _, n := range s.Nodes { // a state is stored soon after the last account, and no limit hides the speed
-		n.Env = []string{"BATON_STATE_CHECKPOINT_BLOCKS=4", "BATON_SYNC_RATE=0"}
-	}
-	if err := s.start(ctx); err != nil {
-		return err
-	}
-	if s.nonces, err = load.Fill(ctx, chainID, s.addrs(), *accounts); err != nil {
-		return err
-	}
-	var ready, transfer, copied, sizes, factors []float64
-	for range *rounds {
-		r, err := fastSync(ctx, s)
+	for text := range strings.SplitSeq(*sizes, ",") {
+		accounts, err := strconv.Atoi(text)
+		if err != nil {
+			return fmt.Errorf("--accounts: %w", err)
+		}
+		b := &syncBench{
+			bed: bed, accounts: accounts, blocks: *blocks, rounds: *rounds,
+			figures: map[string]map[string][]float64{},
+		}
+		err = b.measure(ctx)
+		b.print(os.Stdout) // also a part of the figures is of use
 		if err != nil {
 			return err
 		}
-		plain, err := plainCopy(ctx, filepath.Join(bed.dir, "copy"), r.bytes)
-		if err != nil {
+	}
+	return nil
+}
+
+// measure runs all cases. Only a node that was away needs new clusters for each round, because the state grows.
+func (b *syncBench) measure(ctx context.Context) error {
+	err := b.withClusters(ctx, nil, func() error {
+		return b.inTurn(ctx,
+			syncStep{1, b.fill},
+			syncStep{b.rounds, b.restart},
+			syncStep{1, b.addOldBlocks},
+			syncStep{b.rounds, b.empty},
+			syncStep{1, b.clientsDuringSync},
+		)
+	})
+	for round := 0; round < b.rounds && err == nil; round++ {
+		env := []string{fmt.Sprint("BATON_STATE_CHECKPOINT_BLOCKS=", awayCheckpointBlocks)}
+		err = b.withClusters(ctx, env, func() error { return b.inTurn(ctx, syncStep{1, b.away}) })
+	}
+	return err
+}
+
+// withClusters calls f while a new cluster of each binary runs. Then it checks the clusters and deletes them.
+func (b *syncBench) withClusters(ctx context.Context, env []string, f func() error) error {
+	b.bed.env = env
+	if err := b.bed.startAll(ctx); err != nil {
+		return err
+	}
+	if err := f(); err != nil {
+		return err
+	}
+	for _, s := range b.bed.systems {
+		if err := s.check(ctx, s.nonces); err != nil {
 			return err
 		}
-		ready, transfer = append(ready, r.ready.Seconds()), append(transfer, r.transfer.Seconds())
-		copied, sizes = append(copied, plain.Seconds()), append(sizes, float64(r.bytes)/1e6)
-		factors = append(factors, r.ready.Seconds()/plain.Seconds())
 	}
-	fmt.Printf("%d accounts, %.0f MB of state; medians of %d rounds\n", *accounts, median(sizes), *rounds)
-	fmt.Printf("  an empty node is ready after     %6.2f s %s\n", median(ready), formatList(ready))
-	fmt.Printf("  of that, the transfer takes      %6.2f s\n", median(transfer))
-	fmt.Printf("  a plain copy, with one fsync     %6.2f s %s\n", median(copied), formatList(copied))
-	fmt.Printf("  ready / plain copy                x%.1f\n", median(factors))
-	return s.check(ctx, s.nonces)
+	b.bed.stopSystems()
+	return errors.Join(os.RemoveAll(b.bed.path("baton")), os.RemoveAll(b.bed.path("before")))
 }
 
-// syncResult is one fast sync. ready counts from the start of the process.
-type syncResult struct {
-	ready, transfer time.Duration
-	bytes           int64 // of the state, as of the last status during the transfer
+// syncStep is a case, or the preparation of one.
+type syncStep struct {
+	rounds int
+	run    func(context.Context, *system) error
 }
 
-// fastSync starts a follower with an empty data directory, and waits until it is ready at the height of the others.
-func fastSync(ctx context.Context, s *system) (r syncResult, err error) {
-	st, err := s.await(ctx, true)
-	if err != nil {
-		return r, err
-	}
-	n := s.Nodes[(st.leader.Index+1)%nodes]
-	stopProcess(n.Process())
-	if err := os.RemoveAll(n.Data); err != nil {
-		return r, err
-	}
-	began := time.Now()
-	if err := n.Start(); err != nil {
-		return r, err
-	}
-	var transferBegan time.Time
-	err = launch.Await(ctx, syncTimeout, n.ID+" to be ready", func() (bool, error) {
-		own, err := status(ctx, n)
-		if own.Sync != nil {
-			if transferBegan.IsZero() {
-				transferBegan = time.Now()
+// inTurn runs each step on all systems. Their order is reversed after each round.
+func (b *syncBench) inTurn(ctx context.Context, steps ...syncStep) error {
+	order := slices.Clone(b.bed.systems)
+	for _, step := range steps {
+		for range step.rounds {
+			for _, s := range order {
+				if err := step.run(ctx, s); err != nil {
+					return fmt.Errorf("%s: %w", s.name, err)
+				}
 			}
-			r.transfer, r.bytes = time.Since(transferBegan), int64(own.Sync.Bytes)
+			slices.Reverse(order)
 		}
-		if err == nil && uint64(own.Height) >= st.height {
-			_, err = n.Get(ctx, "/readyz")
-			return true, err
+	}
+	return nil
+}
+
+// record adds a figure of one round.
+func (b *syncBench) record(s *system, row string, figure float64) {
+	if b.figures[row] == nil {
+		b.rows = append(b.rows, row)
+		b.figures[row] = map[string][]float64{}
+	}
+	b.figures[row][s.name] = append(b.figures[row][s.name], figure)
+}
+
+func (b *syncBench) print(out io.Writer) {
+	fmt.Fprintf(out, "\n%d accounts, %d old blocks; medians of %d rounds\n", b.accounts, b.blocks, b.rounds)
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	for _, row := range b.rows {
+		own, before := b.figures[row]["baton"], b.figures[row]["before"]
+		fmt.Fprintf(w, "  %s\t%.2f %s", row, median(own), formatList(own))
+		if len(before) > 0 {
+			fmt.Fprintf(w, "\tbefore %.2f %s\tx%.2f", median(before), formatList(before), median(own)/median(before))
 		}
-		return false, err
-	})
-	r.ready = time.Since(began)
-	if err == nil && r.bytes == 0 {
-		err = errors.New("the node has shown no transfer of a state: use more --accounts")
+		fmt.Fprintln(w)
 	}
-	if err != nil {
-		return r, err
-	}
-	// The next round begins when the node votes again and has fetched the old blocks.
-	return r, launch.Await(ctx, syncTimeout, n.ID+" to have its vote and all blocks", func() (bool, error) {
-		own, err := status(ctx, n)
-		base, metricErr := n.Metric(ctx, "baton_base_height")
-		return own.State == "follower" && base <= 1, errors.Join(err, metricErr)
-	})
+	_ = w.Flush() // stdout
 }
 
 // plainCopy sends bytes from memory over loopback into a file, and returns the time until they are durable.

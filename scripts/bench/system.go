@@ -38,7 +38,7 @@ type system struct {
 	name   string
 	hosts  []string    // of the nodes; nil on loopback
 	nonces []uint64    // the acknowledged transactions of the load, by account
-	fsyncs proc.Fsyncs // counts only with testbed.countFsyncs
+	fsyncs proc.Fsyncs // used only with testbed.countFsyncs or slowFsync
 
 	members []baseline.Member // the addresses of a peer's nodes; nil for baton
 }
@@ -119,6 +119,20 @@ func (s *system) start(ctx context.Context) error {
 		return err
 	}
 	_, err := s.await(ctx, false)
+	return err
+}
+
+// grow adds blocks with one payment each.
+func (s *system) grow(ctx context.Context, leader *launch.Node, blocks int) error {
+	probe, err := load.NewProbe(chainID, 0, s.addrs()[leader.Index], s.nonces[0])
+	if err != nil {
+		return err
+	}
+	defer probe.Close()
+	for ; blocks > 0 && err == nil; blocks-- {
+		_, err = probe.Send(ctx)
+	}
+	s.nonces[0] = probe.Nonce()
 	return err
 }
 

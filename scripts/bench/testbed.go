@@ -30,6 +30,8 @@ type testbed struct {
 	basePort           int
 	size               int // the number of nodes in a cluster; 0 means three
 	countFsyncs        bool
+	env                []string        // of baton's nodes
+	slowFsync          time.Duration   // is added to each fsync of all systems
 	timing, etcdTiming baseline.Timing // a zero timing leaves baton's defaults
 
 	launcher  *launch.Launcher
@@ -148,6 +150,9 @@ func (t *testbed) startBaton(ctx context.Context, name, binary, directory string
 	if err != nil {
 		return err
 	}
+	for _, n := range s.Nodes {
+		n.Env = t.env
+	}
 	if t.timing != (baseline.Timing{}) {
 		timing := map[string]string{
 			"heartbeat": t.timing.Heartbeat.String(), "election_timeout": t.timing.Election.String(),
@@ -162,7 +167,8 @@ func (t *testbed) startBaton(ctx context.Context, name, binary, directory string
 }
 
 func (t *testbed) start(ctx context.Context, s *system) error {
-	if t.countFsyncs {
+	if t.countFsyncs || t.slowFsync > 0 {
+		s.fsyncs.Delay = t.slowFsync
 		for _, n := range s.Nodes {
 			n.Host = &s.fsyncs
 		}

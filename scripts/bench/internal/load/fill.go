@@ -12,25 +12,28 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// fillSenders is the number of accounts that send at the same time.
-const fillSenders = 64
+// FillSenders is the number of accounts that send at the same time.
+const FillSenders = 64
 
-// Fill creates n accounts without known private keys. Each transaction creates as many accounts as possible, and all
-// nodes receive transactions. Fill returns the number of acknowledged transactions of each sender.
-func Fill(ctx context.Context, chainID string, addrs []string, n int) (nonces []uint64, err error) {
-	nonces = make([]uint64, fillSenders)
-	errs := make([]error, fillSenders)
+// Fill creates the accounts with the numbers from first to below end, without known private keys. Each transaction
+// creates as many accounts as possible, and all nodes receive transactions. nonces has the number of acknowledged
+// transactions of each of the FillSenders, and Fill updates it.
+func Fill(ctx context.Context, chainID string, addrs []string, nonces []uint64, first, end int) error {
+	errs := make([]error, FillSenders)
 	var next atomic.Int64
+	next.Store(int64(first))
 	var wg sync.WaitGroup
-	for i := range fillSenders {
-		wg.Go(func() { nonces[i], errs[i] = fill(ctx, chainID, i, addrs[i%len(addrs)], n, &next) })
+	for i := range FillSenders {
+		wg.Go(func() { nonces[i], errs[i] = fill(ctx, chainID, i, addrs[i%len(addrs)], nonces[i], end, &next) })
 	}
 	wg.Wait()
-	return nonces, errors.Join(errs...)
+	return errors.Join(errs...)
 }
 
-func fill(ctx context.Context, chainID string, i int, addr string, n int, next *atomic.Int64) (uint64, error) {
-	p, err := NewProbe(chainID, i, addr, 0)
+func fill(ctx context.Context, chainID string, i int, addr string, nonce uint64, n int, next *atomic.Int64) (
+	uint64, error,
+) {
+	p, err := NewProbe(chainID, i, addr, nonce)
 	if err != nil {
 		return 0, err
 	}

@@ -1,11 +1,13 @@
 package proc
 
 import (
+	"errors"
 	"fmt"
 	"os/exec"
 	"runtime"
 	"sync/atomic"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -16,7 +18,12 @@ import (
 //
 // A seccomp filter holds each call until it is counted, which makes the call slower. This needs Linux 5.5, but no
 // privileges.
-type Fsyncs struct{ count atomic.Int64 }
+type Fsyncs struct {
+	// Delay holds each call for so much longer, as a slower disk would. Calls do not wait for each other.
+	Delay time.Duration
+
+	count atomic.Int64
+}
 
 // Count returns the number of calls so far.
 func (f *Fsyncs) Count() int64 { return f.count.Load() }
@@ -60,27 +67,42 @@ func filterThread() (listener uintptr, err error) {
 	return listener, nil
 }
 
-// serve counts each call and lets it continue. If serve returns, the thread ends and the kernel kills the child.
+// serve receives each call. If serve returns, the thread ends and the kernel kills the child.
 func (f *Fsyncs) serve(listener uintptr) {
 	for {
 		var call [10]uint64 // struct seccomp_notif, which starts with the ID
 		_, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_RECV,
 			uintptr(unsafe.Pointer(&call)))
-		if errno == 0 {
-			f.count.Add(1)
-			answer := struct { // struct seccomp_notif_resp
-				id, value    uint64
-				errno, flags uint32
-			}{id: call[0], flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
-			_, _, errno = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND,
-				uintptr(unsafe.Pointer(&answer)))
-			if errno != 0 {
-				f.count.Add(-1)
-			}
-		}
-		// ENOENT means that a signal has interrupted the caller, which then repeats the call.
-		if errno != 0 && errno != unix.ENOENT && errno != unix.EINTR {
+		switch {
+		case errno == unix.ENOENT, errno == unix.EINTR: // a signal has interrupted the caller, which repeats the call
+		case errno != 0:
 			return
+		case f.Delay > 0:
+			go func() {
+				// The timers of an idle Go program are up to a millisecond late.
+				left := unix.NsecToTimespec(f.Delay.Nanoseconds())
+				for errors.Is(unix.Nanosleep(&left, &left), unix.EINTR) {
+					continue
+				}
+				f.resume(listener, call[0])
+			}()
+		default:
+			f.resume(listener, call[0])
 		}
+	}
+}
+
+// resume counts a call and lets it continue. A call that a signal has interrupted does not count, because it is
+// repeated.
+func (f *Fsyncs) resume(listener uintptr, id uint64) {
+	f.count.Add(1)
+	answer := struct { // struct seccomp_notif_resp
+		id, value    uint64
+		errno, flags uint32
+	}{id: id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+	_, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND,
+		uintptr(unsafe.Pointer(&answer)))
+	if errno != 0 {
+		f.count.Add(-1)
 	}
 }

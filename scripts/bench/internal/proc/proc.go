@@ -28,7 +28,7 @@ type Sample struct {
 func Read(pids []int) (Sample, error) {
 	s := Sample{At: time.Now()}
 	for _, pid := range pids {
-		used, err := processTime(pid)
+		used, err := ProcessTime(pid)
 		if err != nil {
 			return s, err
 		}
@@ -80,7 +80,8 @@ func (s Sample) Since(before Sample) Use {
 	return u
 }
 
-func processTime(pid int) (float64, error) {
+// ProcessTime returns the CPU time of a process since its start, in seconds.
+func ProcessTime(pid int) (float64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, fmt.Errorf("CPU time of a node: %w", err)

@@ -1,0 +1,312 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/bench/internal/load"
+	"github.com/baton-ha/baton/node/bench/internal/proc"
+)
+
+const (
+	// syncTimeout bounds the wait for one node.
+	syncTimeout = 10 * time.Minute
+	// syncPollPause is added between two requests for the status of a node, which cost its CPU time.
+	syncPollPause = 40 * time.Millisecond
+	// awayCheckpointBlocks lets a node that is away fall behind by several checkpoints soon.
+	awayCheckpointBlocks = 100
+)
+
+func (b *syncBench) fill(ctx context.Context, s *system) error {
+	s.nonces = make([]uint64, load.FillSenders)
+	return load.Fill(ctx, chainID, s.addrs(), s.nonces, 0, b.accounts)
+}
+
+// addOldBlocks adds blocks with one payment each. The chain ends soon after a checkpoint, so that an empty node has few
+// blocks to execute.
+func (b *syncBench) addOldBlocks(ctx context.Context, s *system) error {
+	st, err := s.await(ctx, true)
+	if err != nil {
+		return err
+	}
+	for {
+		checkpoint, err := s.Nodes[0].Metric(ctx, "baton_checkpoint_height")
+		if err != nil || checkpoint >= int(st.height)+b.blocks {
+			return err
+		}
+		if err := s.grow(ctx, s.Nodes[0], 20); err != nil {
+			return err
+		}
+	}
+}
+
+// restart kills a follower, and starts it again. The blocks that have made the accounts are the newest ones.
+func (b *syncBench) restart(ctx context.Context, s *system) error {
+	c, err := newCatchUp(ctx, s)
+	if err != nil {
+		return err
+	}
+	c.node.Kill()
+	ready, err := c.start(ctx)
+	b.record(s, "restart: ready after, s", ready.took.Seconds())
+	b.record(s, "restart: CPU of the node, s", ready.receiver)
+	return err
+}
+
+// empty starts a follower with an empty data directory.
+func (b *syncBench) empty(ctx context.Context, s *system) error {
+	c, err := b.emptyFollower(ctx, s)
+	if err != nil {
+		return err
+	}
+	ready, err := c.start(ctx)
+	if err != nil {
+		return err
+	}
+	history, err := c.awaitHistory(ctx, b.blocks)
+	if err != nil {
+		return err
+	}
+	plain, err := plainCopy(ctx, b.bed.path("copy"), c.stateBytes)
+	b.recordCost(s, "empty", ready)
+	b.record(s, "empty: state, MB", float64(c.stateBytes)/1e6)
+	b.record(s, "empty: a plain copy of the state, s", plain.Seconds())
+	b.record(s, "old blocks: blocks a second", float64(b.blocks)/history.took.Seconds())
+	b.record(s, "old blocks: CPU of the receiver, s", history.receiver)
+	b.record(s, "old blocks: CPU of the senders, s", history.senders)
+	return err
+}
+
+// away stops a follower that has five sixths of the accounts, and starts it when the others have all.
+func (b *syncBench) away(ctx context.Context, s *system) error {
+	s.nonces = make([]uint64, load.FillSenders)
+	most := b.accounts / 6 * 5
+	if err := load.Fill(ctx, chainID, s.addrs(), s.nonces, 0, most); err != nil {
+		return err
+	}
+	if err := s.grow(ctx, s.Nodes[0], 5*awayCheckpointBlocks); err != nil {
+		return err
+	}
+	c, err := newCatchUp(ctx, s)
+	if err != nil {
+		return err
+	}
+	stopProcess(c.node.Process())
+	if err := load.Fill(ctx, chainID, c.others.addrs(), s.nonces, most, b.accounts); err != nil {
+		return err
+	}
+	if err := s.grow(ctx, c.others.Nodes[0], 5*awayCheckpointBlocks); err != nil {
+		return err
+	}
+	ready, err := c.start(ctx)
+	b.recordCost(s, "away", ready)
+	return err
+}
+
+func (b *syncBench) recordCost(s *system, name string, ready cost) {
+	b.record(s, name+": ready after, s", ready.took.Seconds())
+	b.record(s, name+": CPU of the receiver, s", ready.receiver)
+	b.record(s, name+": CPU of the senders, s", ready.senders)
+}
+
+// clientsDuringSync measures payments at the other nodes while an empty node catches up. A transfer has too few of
+// them for a percentile, so the figures are those of all rounds together. Only the first system is measured.
+func (b *syncBench) clientsDuringSync(ctx context.Context, s *system) error {
+	if s != b.bed.systems[0] {
+		return nil
+	}
+	phases := []string{"before the node starts", "while it fetches the state", "while it fetches old blocks", "after"}
+	took := make([][]time.Duration, len(phases))
+	for range b.rounds {
+		calls, periods, err := b.payDuringSync(ctx, s)
+		if err != nil {
+			return err
+		}
+		for i, p := range periods {
+			for _, c := range calls {
+				if c.ended.After(p.from) && c.began.Before(p.to) {
+					took[i] = append(took[i], c.ended.Sub(c.began))
+				}
+			}
+		}
+	}
+	for i, phase := range phases {
+		b.record(s, "clients: p99 "+phase+", ms", percentile(took[i], 99))
+	}
+	return nil
+}
+
+type period struct{ from, to time.Time }
+
+// payDuringSync returns the payments of one round of clientsDuringSync, and the periods of its phases.
+func (b *syncBench) payDuringSync(ctx context.Context, s *system) (calls []call, periods []period, err error) {
+	const users, rate, connected, quiet = 16, 200, time.Second, 4 * time.Second
+	c, err := b.emptyFollower(ctx, s)
+	if err != nil {
+		return nil, nil, err
+	}
+	c.others.nonces = s.nonces[:users]
+	payers, err := newClients(c.others, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer payers.close()
+	calls, err = payers.run(ctx, rate, func() error {
+		_ = launch.Sleep(ctx, connected+quiet) // the next step checks the context
+		started := time.Now()
+		if _, err := c.start(ctx); err != nil {
+			return err
+		}
+		ready := time.Now()
+		if _, err := c.awaitHistory(ctx, b.blocks); err != nil {
+			return err
+		}
+		done := time.Now()
+		periods = []period{{started.Add(-quiet), started}, c.transfer, {ready, done}, {done, done.Add(quiet)}}
+		return launch.Sleep(ctx, quiet)
+	})
+	return calls, periods, err
+}
+
+// catchUp is a follower that is stopped and started again.
+type catchUp struct {
+	node   *launch.Node
+	others *system
+
+	// start sets these.
+	last       cost // at the end of the last measurement
+	began      time.Time
+	pid        int
+	pids       []int // of the others
+	transfer   period
+	stateBytes int64 // as of the last status during the transfer
+}
+
+// cost is the time of a part of a catch-up. The CPU times are in seconds.
+type cost struct {
+	took              time.Duration
+	receiver, senders float64
+}
+
+// newCatchUp waits until all nodes have the same height, and chooses a follower.
+func newCatchUp(ctx context.Context, s *system) (*catchUp, error) {
+	st, err := s.await(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	i := (st.leader.Index + 1) % nodes
+	others := &launch.Cluster{Nodes: slices.Delete(slices.Clone(s.Nodes), i, i+1)}
+	return &catchUp{node: s.Nodes[i], others: &system{Cluster: others, name: s.name}}, nil
+}
+
+// emptyFollower stops a follower and deletes its data directory. It will fetch only the small old blocks, not those
+// that have made the accounts.
+func (b *syncBench) emptyFollower(ctx context.Context, s *system) (*catchUp, error) {
+	c, err := newCatchUp(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	stopProcess(c.node.Process())
+	c.node.Env = []string{fmt.Sprint("BATON_RETENTION_BLOCKS=", b.blocks)}
+	return c, os.RemoveAll(c.node.Data)
+}
+
+// start starts the node, and waits until it is ready at the present height of the others.
+func (c *catchUp) start(ctx context.Context) (cost, error) {
+	others, err := c.others.state(ctx)
+	if err != nil {
+		return cost{}, err
+	}
+	c.pids = others.pids
+	c.began = time.Now()
+	if _, err := c.lap(); err != nil {
+		return cost{}, err
+	}
+	if err := c.node.Start(); err != nil {
+		return cost{}, err
+	}
+	return c.await(ctx, "be ready", func(own api.Status) (bool, error) {
+		if own.Sync != nil {
+			if c.transfer.from.IsZero() {
+				c.transfer.from = time.Now()
+			}
+			c.transfer.to = time.Now()
+			c.stateBytes = int64(own.Sync.Bytes)
+		}
+		if uint64(own.Height) < others.height {
+			return false, nil
+		}
+		_, err := c.node.Get(ctx, "/readyz")
+		return true, err
+	})
+}
+
+// awaitHistory waits until the node has its vote, and so many blocks with their events.
+func (c *catchUp) awaitHistory(ctx context.Context, blocks int) (cost, error) {
+	if c.stateBytes == 0 {
+		return cost{}, errors.New("the node has shown no transfer of a state: use more --accounts")
+	}
+	return c.await(ctx, "have the old blocks", func(own api.Status) (bool, error) {
+		lowest := uint64(own.Height) + 1 - uint64(blocks)
+		if own.State != api.StateFollower || uint64(own.Base) > lowest {
+			return false, nil
+		}
+		var cluster struct {
+			Members []struct {
+				ID          string
+				Base        uint64
+				Backfilling bool // in place of Base, from a program for --before
+			}
+		}
+		err := c.node.GetJSON(ctx, requestTimeout, "/v1/cluster", &cluster)
+		for _, n := range cluster.Members {
+			if n.ID == c.node.ID {
+				return n.Base <= lowest && !n.Backfilling, err
+			}
+		}
+		return false, err
+	})
+}
+
+// await waits for a status of the node. It returns the cost since the last measurement.
+func (c *catchUp) await(ctx context.Context, what string, done func(api.Status) (bool, error)) (cost, error) {
+	err := launch.Await(ctx, syncTimeout, c.node.ID+" to "+what, func() (bool, error) {
+		_ = launch.Sleep(ctx, syncPollPause) // Await checks the context
+		own, err := status(ctx, c.node)
+		if err != nil {
+			return false, err
+		}
+		c.pid = own.PID
+		return done(own)
+	})
+	if err != nil {
+		return cost{}, err
+	}
+	return c.lap()
+}
+
+// lap returns the cost since its last call.
+func (c *catchUp) lap() (_ cost, err error) {
+	now := cost{took: time.Since(c.began)}
+	if c.pid != 0 {
+		if now.receiver, err = proc.ProcessTime(c.pid); err != nil {
+			return cost{}, err
+		}
+	}
+	for _, pid := range c.pids {
+		used, err := proc.ProcessTime(pid)
+		if err != nil {
+			return cost{}, err
+		}
+		now.senders += used
+	}
+	last := c.last
+	c.last = now
+	return cost{now.took - last.took, now.receiver - last.receiver, now.senders - last.senders}, nil
+}
