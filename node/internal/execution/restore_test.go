@@ -3,6 +3,7 @@ package execution
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -166,6 +168,66 @@ func TestRestoreMergesResults(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A node does not read a state ahead that a snapshot is about to replace.
+func TestPrefetchEndsForASnapshot(t *testing.T) {
+	w := newWorld(t)
+	changes := make([]merkle.Change, 3000)
+	for i := range changes {
+		changes[i] = merkle.Change{Key: fmt.Appendf(nil, "\xff%d", i), Value: []byte("value")}
+	}
+	cfg := w.config(newRecorder())
+	genesis, err := w.restart(&cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := genesis.Map().Update(changes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	nodes := &countedNodes{Store: w.store, unstored: map[merkle.NodeID][]byte{}}
+	saved, err := m.Save(1<<20, func(id merkle.NodeID, rec []byte) error {
+		nodes.unstored[id] = rec
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	reads := func() int {
+		st, err := chain.LoadState(nodes, m.Root(), saved.Root, 0, genesis.BlockHash(), 0)
+		b, errBlock := w.store.Block(0)
+		if err := errors.Join(err, errBlock); err != nil {
+			t.Fatal(err)
+		}
+		nodes.reads = 0
+		prefetch(t.Context(), NewFinalChain(w.store, b, st), cfg.Logger)
+		return nodes.reads
+	}
+	all := reads()
+	writer, err := w.store.NewSnapshotWriter(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer writer.Close()
+	if got := reads(); got > all/4 {
+		t.Errorf("%d of %d nodes were read", got, all)
+	}
+}
+
+// countedNodes adds nodes to those of a store, and counts the reads.
+type countedNodes struct {
+	*blockstore.Store
+	unstored map[merkle.NodeID][]byte
+	reads    int
+}
+
+func (c *countedNodes) Node(id merkle.NodeID) ([]byte, error) {
+	c.reads++
+	if rec, ok := c.unstored[id]; ok {
+		return rec, nil
+	}
+	return c.Store.Node(id)
 }
 
 // A directory recognizes its own genesis without making it. It refuses one that differs in one balance, and one that
