@@ -125,7 +125,7 @@ func TestPrependDownToGenesis(t *testing.T) {
 	}
 }
 
-// After a crash the chain is linked from the store's base on, and the work can continue.
+// After a crash the chain is linked from the store's base on, no events are lost unnoticed, and the work can continue.
 func TestCrashInPrependBlocks(t *testing.T) {
 	l, step := newLedger(t, 25), crashStep(t)
 	for _, percent := range []int{0, 50, 100} {
@@ -153,7 +153,7 @@ func TestCrashInPrependBlocks(t *testing.T) {
 				t.Fatal(err)
 			}
 			begun.Store(true)
-			if err := l.prependAll(s); err != nil {
+			if err := l.prependWithEvents(s); err != nil {
 				t.Fatal(err)
 			}
 			if err := s.Close(); err != nil {
@@ -165,19 +165,62 @@ func TestCrashInPrependBlocks(t *testing.T) {
 			s = mustOpen(t, crashed)
 			base := int(s.Base())
 			l.checkPrepended(t, s, base)
+			checkOldEvents(t, s, 20)
 			if base > 1 && base < 20 {
 				between++
 			}
 			audit(t, crashed, s)
 			s = mustOpen(t, crashed)
-			if err := l.prependAll(s); err != nil {
+			if err := l.prependWithEvents(s); err != nil {
 				t.Fatalf("operation %d: cannot continue from %d: %v", k, base, err)
 			}
 			l.checkPrepended(t, s, 1)
+			if lowest := checkOldEvents(t, s, 20); lowest != 1 {
+				t.Fatalf("operation %d: events from block %d on", k, lowest)
+			}
 			audit(t, crashed, s)
 		}
 		if step == 1 && percent > 0 && between == 0 {
 			t.Errorf("%d%%: no crash in between", percent)
 		}
 	}
+}
+
+// prependWithEvents adds all older blocks, three at a time, and after them their events. Each block has some.
+func (l *ledger) prependWithEvents(s *Store) error {
+	for {
+		below, _, err := s.MissingEvents()
+		base := int(s.Base())
+		switch {
+		case err != nil:
+		case below > 0:
+			var events []*block.Events
+			for h := below - 1; h >= s.Base(); h-- {
+				events = append(events, eventsAt(h))
+			}
+			err = s.PrependEvents(below, events)
+		case base > 1:
+			err = s.PrependBlocks(l.finals(max(base-3, 1), base-1))
+		default:
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// checkOldEvents checks that the store has the events of prependWithEvents from its history base on, which it returns.
+func checkOldEvents(t *testing.T, s *Store, installed block.Height) block.Height {
+	t.Helper()
+	lowest, err := s.HistoryBase()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for h := lowest; h <= installed; h++ {
+		if e, err := s.Events(h); err != nil || e == nil {
+			t.Fatalf("block %d has no events, though the history begins at %d: %v", h, lowest, err)
+		}
+	}
+	return lowest
 }
