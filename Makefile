@@ -167,7 +167,7 @@ validator-test: ## a validator on three machines of a real CometBFT testnet, wit
 bench-failover: ## the longest wait of any client in a fault, under load, compared with etcd
 bench-handover: ## time without service during a leadership transfer, compared with etcd
 bench-busy: ## leader changes beside four programs that never sleep
-bench-sync: ## fast sync: the time until an empty node is ready, compared with a plain copy
+bench-sync: ## fast sync: a restart, an empty node, a node that was away, and the old blocks
 bench-backup: ## the cost of a backup and of a restore, at two lengths of the chain
 bench-failover bench-handover bench-busy bench-sync bench-backup: bench-build
 	bin/bench $(@:bench-%=%) --baton bin/baton $(BENCHFLAGS)
