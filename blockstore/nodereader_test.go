@@ -28,16 +28,14 @@ func TestNodeReader(t *testing.T) {
 		}
 		want[id], ids = enc, append(ids, id)
 	}
-	n, err := s.NewNodeReader()
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := s.NewNodeReader()
 	defer func() {
 		if err := n.Close(); err != nil {
 			t.Error(err)
 		}
 	}()
 	for more := true; more; {
+		var err error
 		if more, err = s.PruneState(1, c.Height); err != nil {
 			t.Fatal(err)
 		}
@@ -87,10 +85,7 @@ func TestNodeReaderIsBounded(t *testing.T) {
 	if err := s.writeBackground(w, false); err != nil {
 		t.Fatal(err)
 	}
-	n, err := s.NewNodeReader()
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := s.NewNodeReader()
 	for id := merkle.NodeID(last); id > 0; id-- {
 		if got, err := n.Node(id); err != nil || !bytes.Equal(got, node(id)) {
 			t.Fatalf("node %d: %d bytes, %v", id, len(got), err)
@@ -101,5 +96,53 @@ func TestNodeReaderIsBounded(t *testing.T) {
 	}
 	if err := n.Close(); err != nil {
 		t.Error(err)
+	}
+}
+
+// A reader stops reading runs if it needs only one node of each.
+func TestNodeReaderWithScatteredNodes(t *testing.T) {
+	s := mustOpen(t, vfs.NewMem())
+	const last = 2 * keptRuns * runNodes
+	w := &backgroundWrite{}
+	for id := uint64(1); id <= last; id++ {
+		w.set = append(w.set, pair{seqKey(spaceNode, id), encodeUint64(id)})
+	}
+	if err := s.writeBackground(w, false); err != nil {
+		t.Fatal(err)
+	}
+	n := s.NewNodeReader()
+	for id := uint64(1); id <= last; id += runNodes {
+		if got, err := n.Node(merkle.NodeID(id)); err != nil || !bytes.Equal(got, encodeUint64(id)) {
+			t.Fatalf("node %d: %x, %v", id, got, err)
+		}
+	}
+	if n.read > keptRuns*runNodes {
+		t.Errorf("%d nodes were read ahead", n.read)
+	}
+	if err := n.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
+// An open reader does not hold old memory tables, which would take the place of the block cache.
+func TestNodeReaderLeavesTheCache(t *testing.T) {
+	s := mustOpen(t, vfs.NewMem())
+	for id := uint64(1); id <= 4; id++ {
+		w := &backgroundWrite{set: []pair{{seqKey(spaceNode, id), encodeUint64(id)}}}
+		if err := s.writeBackground(w, false); err != nil {
+			t.Fatal(err)
+		}
+		n := s.NewNodeReader()
+		defer n.Close() //nolint:errcheck // it cannot fail
+		if _, err := n.Node(merkle.NodeID(id)); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.db.Flush(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// Pebble keeps one table for reuse, and may not have released the last flushed one yet.
+	if held := s.db.Metrics().MemTable.ZombieCount; held > 2 {
+		t.Errorf("%d flushed memory tables are still held", held)
 	}
 }

@@ -151,10 +151,7 @@ func (s *Server) serveSubtree(r *http.Request, head http.Header, buf []byte) (re
 func (s *Server) walk(ctx context.Context, st *openState, pos, from position, buf []byte) (
 	_ []byte, next position, err error,
 ) {
-	nodes, err := s.cfg.Store.NewNodeReader()
-	if err != nil {
-		return buf, nil, err
-	}
+	nodes := s.cfg.Store.NewNodeReader()
 	defer func() { err = errors.Join(err, nodes.Close()) }()
 	m, err := merkle.Load(nodes, merkle.Hash(st.Root), st.RootNode, merkle.WithCacheBytes(0))
 	if err != nil {
