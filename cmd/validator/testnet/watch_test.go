@@ -22,7 +22,8 @@ import (
 )
 
 // startLiar returns the URL of a hostile RPC, which every machine of a testnet has after its own. It is millions of
-// blocks ahead, and claims a vote of the validator at each height. Its commits are nested as deeply as JSON allows.
+// blocks ahead, and claims a vote of the validator at each height. Its commits are nested thousands of levels deep.
+// It has only its newest block, because dozens of signers share two cores here.
 func (n *testnet) startLiar(t *testing.T) string {
 	t.Helper()
 	nested := strings.Repeat(`[{"value":`, 4000) + "0" + strings.Repeat("}]", 4000)
@@ -30,7 +31,7 @@ func (n *testnet) startLiar(t *testing.T) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		top := 5_000_000 + blocks.Add(1)
 		_, _ = fmt.Fprintf(w, `{"result": {"node_info": {"network": %q},
-			"sync_info": {"latest_block_height": "%d", "latest_block_time": %q},
+			"sync_info": {"latest_block_height": "%d", "latest_block_time": %q, "earliest_block_height": "%[2]d"},
 			"round_state": {"height/round/step": "%[2]d/0/4",
 				"height_vote_set": ["Vote{0:%.12[4]s %[2]d/00/V(Prevote)"]}`,
 			n.witness.chain, top, time.Now().Format(time.RFC3339Nano), n.address)
