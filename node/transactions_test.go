@@ -63,7 +63,9 @@ func TestFloodOfSelfTransfers(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		const burst, largest, least = 2 << 20, 100_000, 10_000
+		// With this burst a transaction may take a quarter of what is left. So the last one of the attackers leaves
+		// three times its size for the others.
+		const burst, largest, least = 8 << 20, 100_000, 10_000
 		c, _ := running(t, 3, func(cfg *Config) {
 			cfg.Apps = []chain.App{noted{}}
 		})
