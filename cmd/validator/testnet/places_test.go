@@ -108,6 +108,8 @@ func TestJudge_Mutation(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "kvstore", build(t, faultySigner), "BATON_VALIDATOR_FAULT=M1")
 	for _, m := range n.machines {
+		// A watch would see the others' signatures, and might close the chain before any two of them differ.
+		m.edit(t, func(_, chain map[string]any) { chain["rpc"] = []string{} })
 		m.signer.start(t)
 	}
 	n.roles(t)
