@@ -78,7 +78,7 @@ func (s *Store) retiredUpTo(seq uint64) (key, ids []byte, err error) {
 //
 // A block is deleted together with its signature and its certificate. Its hash and the hashes of its transactions stay
 // as long as its receipts, and so do its events. Genesis always stays. Blocks from the newest checkpoint on are kept,
-// because a restart executes them.
+// because a restart needs them to restore the newest state.
 //
 // A step writes one batch without an fsync and can be interrupted anywhere.
 func (s *Store) PruneBlocks(blocks, receipts block.Height) (more bool, err error) {

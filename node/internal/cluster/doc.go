@@ -8,12 +8,15 @@
 //	PeerStatus       the status of all members, for operators
 //	LeaderHistory    who led when
 //	Health           whether this node should lead: its disk, its free space, the application's own check
+//	Speed            whether this node is slower than the other voters
 //	FailureDetector  early signs that another node's process has ended
 //	Prober           tests of the network to the members
 //	GenesisCheck     whether peers run the same chain
 //	Clocks           the time of new blocks
 //	KeyRotation      replaces the processor key
 //	Upgrades         switches the chain to another code version
+//	WantedVersion    proposes the code version that the config names
+//	Backups          the record of the last backup, and the blocks that must not be pruned before the next one
 //
-// Each type is independent of the others, except that Membership changes the PeerList. Only the PeersFile is durable.
+// Only the PeersFile and the record of Backups are durable.
 package cluster
