@@ -70,6 +70,9 @@ type Chain struct {
 	blocks     []block       // those with transactions
 	accounting *accounting
 	pool       []*signedTx // in the order of arrival
+	// past is the state after the first pastBlocks blocks, or nil. Listeners ask for the same final state many times.
+	past       *accounting
+	pastBlocks int
 }
 
 type block struct {
@@ -175,6 +178,7 @@ func (c *Chain) Reorg(depth uint64, forget bool) {
 		c.pool = append(removed, c.pool...)
 	}
 	c.blocks = slices.Clone(c.blocks[:at])
+	c.past = nil
 	c.accounting = replay(c.blocks)
 	c.accounting.now = c.now
 }
@@ -206,7 +210,11 @@ func (c *Chain) after(number uint64) *accounting {
 	if at < 0 {
 		return c.accounting
 	}
-	return replay(c.blocks[:at])
+	if c.past == nil || c.pastBlocks != at {
+		c.past = replay(c.blocks[:at])
+		c.pastBlocks = at
+	}
+	return c.past
 }
 
 // add puts a transaction into the pool, by the rules and with the errors of go-ethereum.
