@@ -18,7 +18,8 @@ type Commander interface{ Commands() []*cobra.Command }
 type Program struct {
 	operator.Binary
 	modules []Module
-	version string // set by the linker, or ""
+	version string   // set by the linker, or ""
+	renamed []string // the hidden flag --versions
 }
 
 // New returns a program, with the arguments of [Main].

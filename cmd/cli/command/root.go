@@ -36,7 +36,8 @@ func (p *Program) Execute(ctx context.Context, args []string, stdout, stderr io.
 		fmt.Fprintln(stderr, oneLine(err)) //nolint:errcheck // nothing can be done about it
 		return 1
 	}
-	root := newRoot(p)
+	own := *p // the flag --versions changes it
+	root := newRoot(&own)
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
@@ -64,8 +65,16 @@ func newRoot(p *Program) *cobra.Command {
 		SilenceErrors: true,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 
-		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return p.useDefaultConfig(cmd) },
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			if len(p.renamed) > 0 {
+				p.Apps = chain.Renamed(p.Apps[0], p.renamed)
+			}
+			return p.useDefaultConfig(cmd)
+		},
 	}
+	root.PersistentFlags().StringSliceVar(&p.renamed, "versions", nil,
+		"for demonstrations: have the application under these versions, the newest first")
+	cobra.CheckErr(root.PersistentFlags().MarkHidden("versions"))
 	docs := flagset.Group("docs", "Write the documentation for packages of baton", newDocsManCmd(p))
 	docs.Hidden = true
 	root.AddCommand(docs)

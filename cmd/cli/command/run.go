@@ -36,7 +36,6 @@ func newRunCmd(p *Program) *cobra.Command {
 		file, traceFile     string
 		noSupervise, worker bool
 		debugger            bool
-		versions            []string
 	)
 	cmd := &cobra.Command{
 		Use: "run", Short: "Run a node", Args: cobra.NoArgs,
@@ -65,12 +64,7 @@ func newRunCmd(p *Program) *cobra.Command {
 				logs.Close()
 			}()
 			if !noSupervise && !worker {
-				return p.superviseNode(cmd, stderr, file, traceFile, debugger, versions)
-			}
-			if len(versions) > 0 {
-				demonstrated := *p
-				demonstrated.Apps = chain.Renamed(p.Apps[0], versions)
-				p = &demonstrated
+				return p.superviseNode(cmd, stderr, file, traceFile, debugger)
 			}
 			hangups, done := hangups()
 			defer done()
@@ -109,17 +103,13 @@ func newRunCmd(p *Program) *cobra.Command {
 		"run the node in this process, for debuggers and for containers that restart it")
 	cmd.Flags().BoolVar(&debugger, "allow-debugger", false, "allow core dumps and debuggers, which can read the keys")
 	cmd.Flags().BoolVar(&worker, "worker", false, "run as the worker of a supervisor")
-	cmd.Flags().StringSliceVar(&versions, "versions", nil,
-		"for demonstrations: have the application under these versions, the newest first")
-	cobra.CheckErr(errors.Join(cmd.Flags().MarkHidden("worker"), cmd.Flags().MarkHidden("versions")))
+	cobra.CheckErr(cmd.Flags().MarkHidden("worker"))
 	return cmd
 }
 
 // superviseNode runs the node as a worker process. The worker reads the config and reports its errors. It has its
 // own queue in front of stderr.
-func (p *Program) superviseNode(cmd *cobra.Command, stderr io.Writer, file, traceFile string, debugger bool,
-	versions []string,
-) error {
+func (p *Program) superviseNode(cmd *cobra.Command, stderr io.Writer, file, traceFile string, debugger bool) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("start the worker: %w; use --no-supervise to run without one", err)
@@ -131,8 +121,8 @@ func (p *Program) superviseNode(cmd *cobra.Command, stderr io.Writer, file, trac
 	if debugger {
 		worker = append(worker, "--allow-debugger")
 	}
-	if len(versions) > 0 {
-		worker = append(worker, "--versions", strings.Join(versions, ","))
+	if len(p.renamed) > 0 {
+		worker = append(worker, "--versions", strings.Join(p.renamed, ","))
 	}
 	hangups, done := hangups()
 	defer done()
