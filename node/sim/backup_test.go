@@ -8,12 +8,12 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// The operator restores under load, once with a short chain and once with nodes that prune.
+// The operator restores under load, with a short chain, with nodes that prune, and after a recovery of those.
 func TestRestoreUnderLoad(t *testing.T) {
 	if testing.Short() || raceEnabled {
 		t.Skip("too long for -short and -race")
 	}
-	for name, force := range map[string]float64{"all blocks": 0.5, "pruned": 0.1} {
+	for name, force := range map[string]float64{"all blocks": 0.5, "pruned": 0.2, "pruned and recovered": 0.1} {
 		t.Run(name, func(t *testing.T) {
 			plan := &Plan{Nodes: 3, Away: time.Second, Down: 1, Rate: 5, For: 3 * time.Second}
 			plan.Faults = []Fault{{ID: 1, At: 2 * time.Second, Kind: "restore-all", Other: 1, For: ms, Force: force}}
@@ -30,7 +30,7 @@ func TestPruningWaitsForBackups(t *testing.T) {
 		t.Skip("too long for -short and -race")
 	}
 	mustHaveNoProblems(t, func(p *payer, _, _, _ *machine) {
-		d := &drill{disaster: p.newDisaster(&Fault{}), place: p.newStorage()}
+		d := p.newDrill(&Fault{})
 		d.setUp(true)
 		d.mark(50)
 		saved := p.leader()

@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -26,17 +27,24 @@ const retainedBlocks = 1000
 type drill struct {
 	*disaster
 	place    *storage
-	receipts []api.Receipt // of a client whose transactions have events
+	key      ed25519.PrivateKey // of a client whose transactions have events
+	receipts []api.Receipt      // of that client
+}
+
+func (c *cluster) newDrill(f *Fault) *drill {
+	return &drill{disaster: c.newDisaster(f), place: c.newStorage(), key: newKey(c.seed, 8, len(c.histories))}
 }
 
 // restoreAll backs the cluster up while its key, its version and its leader change. Then it loses all machines under
-// load, and restores. With a low force the nodes prune, and the first backup comes late.
+// load, and restores. With a low force the nodes prune, and the first backup comes late. With a very low or a high
+// force, the cluster recovers from the loss of a majority in between.
 func (c *cluster) restoreAll(f *Fault, m, other *machine) {
 	if !c.mayRecover() {
 		return
 	}
-	d := &drill{disaster: c.newDisaster(f), place: c.newStorage()}
+	d := c.newDrill(f)
 	prunes := f.Force < 0.25
+	recovers := f.Force < 0.15 || f.Force > 0.7
 	d.setUp(prunes)
 	if prunes {
 		d.mark(retainedBlocks + 100)
@@ -51,9 +59,12 @@ func (c *cluster) restoreAll(f *Fault, m, other *machine) {
 		c.await("the cluster is whole again", func() bool { return c.active.Load() == 0 && d.whole() })
 	}
 	d.place.setFailures(0)
-	c.await("the place has all blocks", d.savedAll)
+	c.await("the place has all blocks", func() bool { return d.savedFrom(1) })
 	if prunes {
 		c.await("the nodes prune", func() bool { n := other.node(); return n != nil && n.Status().Base > 1 })
+	}
+	if recovers {
+		d.loseMajority(f, other)
 	}
 	d.mark(5)
 	<-time.After(between(d.rng, 0, backupEvery))
@@ -65,6 +76,21 @@ func (c *cluster) restoreAll(f *Fault, m, other *machine) {
 	if err := d.restore(); err != nil {
 		c.problem("F7: %v", err)
 	}
+}
+
+// loseMajority recovers from a minority of the machines while the timers run. The new cluster begins a prefix of its
+// own, which lacks the blocks that the survivors have pruned.
+func (d *drill) loseMajority(f *Fault, survivor *machine) {
+	saved := d.receipts[len(d.receipts)-1].Height
+	d.await(survivor.id+" has all marks", func() bool { return survivor.height() >= saved })
+	loss := d.newDisaster(f)
+	for _, m := range d.machines {
+		loss.fates[m] = oneOf(d.rng, replaced, replaced, joinsLater)
+	}
+	loss.fates[survivor] = survives
+	loss.happen(f)
+	d.mark(5)
+	d.await("the two prefixes have all blocks", func() bool { return d.savedFrom(saved + 1) })
 }
 
 // drillEvents happen while the timers run.
@@ -108,10 +134,9 @@ func (d *drill) setUp(prunes bool) {
 
 // mark sends transactions with an event, one after the other.
 func (d *drill) mark(count int) {
-	key := newKey(d.seed, 8, len(d.histories))
 	for range count {
 		message := json.RawMessage(`{"type":"mark"}`)
-		tx, err := client.Build(client.Chain{ID: chainID}, key, uint64(len(d.receipts)), 0, message)
+		tx, err := client.Build(client.Chain{ID: chainID}, d.key, uint64(len(d.receipts)), 0, message)
 		if err != nil {
 			panic(err)
 		}
@@ -131,15 +156,16 @@ func (d *drill) mark(count int) {
 	}
 }
 
-// savedAll reports whether a node has seen a state of the last mark or a later one, with all blocks below it.
-func (d *drill) savedAll() bool {
+// savedFrom reports whether a node has seen a state of the last mark or a later one, with the blocks from a height on.
+func (d *drill) savedFrom(height block.Height) bool {
 	l := d.leader()
 	if l == nil {
 		return false
 	}
 	status, err := l.node().BackupStatus(context.Background())
 	newest := status.Record.Newest
-	return err == nil && newest.From == 1 && newest.Height >= d.receipts[len(d.receipts)-1].Height
+	hasBlocks := newest.From != 0 && newest.From <= height
+	return err == nil && hasBlocks && newest.Height >= d.receipts[len(d.receipts)-1].Height
 }
 
 // restore forms a cluster of new machines from the highest state, or from an older one, and imports the old blocks.
@@ -188,7 +214,7 @@ func (d *drill) restore() error {
 // openState opens the highest state, or goes back to an older one. revoked is set if that has needed force.
 func (d *drill) openState(ctx context.Context, survey *backup.Survey) (_ *backup.State, revoked bool, _ error) {
 	key := d.place.key
-	name, err := survey.State("", key)
+	name, err := survey.State(slices.Max(survey.Prefixes), key) // the name begins with the number of recoveries
 	if err != nil {
 		return nil, false, err
 	}
@@ -225,16 +251,22 @@ func (d *drill) writeFiles(state *backup.State) {
 // importHistory feeds the old blocks to one node, and waits until every node has every receipt up to the saved height.
 func (d *drill) importHistory(survey *backup.Survey, saved block.Height) error {
 	ctx := context.Background()
-	var history bytes.Buffer
-	err := survey.WriteHistory(ctx, &history, survey.Prefixes[0], d.place.key)
-	if err != nil || len(survey.Faults) > 0 {
-		return errors.Join(err, fmt.Errorf("faults of the place: %q", survey.Faults))
-	}
 	d.await("all machines vote after the restore", d.whole)
 	n := oneOf(d.rng, d.machines...).node()
-	_, _ = n.ImportHistory(ctx, bytes.NewReader(history.Bytes()[:d.rng.IntN(history.Len())])) // ssh breaks
-	if imported, err := n.ImportHistory(ctx, &history); err != nil || imported.From != 1 {
-		return errors.Join(err, fmt.Errorf("the import ends with %+v", imported))
+	var imported api.ImportedHistory
+	for _, prefix := range slices.Backward(survey.Prefixes) {
+		var history bytes.Buffer
+		err := survey.WriteHistory(ctx, &history, prefix, d.place.key)
+		if err != nil || len(survey.Faults) > 0 {
+			return errors.Join(err, fmt.Errorf("faults of the place: %q", survey.Faults))
+		}
+		_, _ = n.ImportHistory(ctx, bytes.NewReader(history.Bytes()[:d.rng.IntN(history.Len())])) // ssh breaks
+		if imported, err = n.ImportHistory(ctx, &history); err != nil {
+			return fmt.Errorf("import %s: %w", prefix, err)
+		}
+	}
+	if imported.From != 1 {
+		return fmt.Errorf("the import ends with %+v", imported)
 	}
 	// The other nodes need a round trip for the events of each block.
 	complete := d.until(recoveryLimit+time.Duration(saved)*4*d.plan.Distance, func() bool {
