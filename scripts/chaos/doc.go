@@ -29,6 +29,9 @@
 // fails unless their memory, goroutines and open files are level (internal/usage). Small caches and a warm-up make that
 // visible within an hour. The disks do grow, because receipts stay for at least a day; the report has that growth.
 //
+// A soak run also backs up all the time. In the end it restores the last backup on empty disks, and compares the new
+// nodes with the chain.
+//
 // The program needs Linux, and either root or a kernel that allows user namespaces. It changes nothing outside its
 // sandbox, so nothing has to be cleaned up, not even after SIGKILL.
 //

@@ -109,7 +109,7 @@ func parse(args []string) (*settings, bool, error) {
 	f.Float64Var(&s.rate, "rate", defaultRate, "operations per second that all clients attempt together")
 	f.BoolVar(&s.short, "short", false, "inject fewer kinds of faults, and end each fault sooner")
 	f.BoolVar(&s.soak, "soak", false,
-		"test only the first cluster, with pruning, replicas and an index, and look for leaks; meant for an hour")
+		"test only the first cluster, with pruning, replicas, an index and backups, and look for leaks; for an hour")
 	only := f.String("only", "", "inject only these kinds of faults, separated by commas (see --list)")
 	f.StringVar(&s.out, "out", "chaos-report", "directory of the report")
 	f.StringVar(&s.summary, "summary", "", "also write a record in Markdown to this file; needs a clean checkout")

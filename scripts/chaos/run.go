@@ -163,7 +163,6 @@ type testbed struct {
 }
 
 const (
-	groups  = 8
 	members = 3
 	readers = 2
 	// diskBytes is the size of each node's disk. The disk is a tmpfs, so it takes only as much memory as it has data.
@@ -174,6 +173,15 @@ const (
 	// machine can pause for seconds.
 	recoveryLimit = 90 * time.Second
 )
+
+// groups returns the number of groups of accounts. Each account has one payment open at a time, so a soak run needs
+// more of them for its higher rate.
+func (s *settings) groups() int {
+	if s.soak {
+		return 16
+	}
+	return 8
+}
 
 // testCluster runs load and faults on one cluster, and returns its verdicts and measurements.
 func testCluster(ctx context.Context, s *settings, i, nodes int) (*report.Run, error) {
@@ -225,7 +233,9 @@ func (t *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
 		return err
 	}
 	t.fabric = fabric.New(seed, t.s.rtt, nodes, append(devices, own)...)
-	clients := load.Config{Groups: groups, Members: members, Readers: readers, Rate: t.s.rate, Seed: seed}
+	clients := load.Config{
+		Groups: t.s.groups(), Members: members, Readers: readers, Rate: t.s.rate, DefaultTimeouts: true, Seed: seed,
+	}
 	if t.s.soak {
 		clients.Bursts = warmUpAccounts
 	}
@@ -242,7 +252,7 @@ func (t *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
 		return err
 	}
 	if t.s.soak {
-		if t.soak, err = newSoak(t.cl); err != nil {
+		if t.soak, err = newSoak(ctx, t.cl); err != nil {
 			return err
 		}
 	}
@@ -380,6 +390,9 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 		if err != nil {
 			return failed(err)
 		}
+		if err := t.soak.backups.saveLast(ctx); err != nil {
+			r.Problems = append(r.Problems, err.Error())
+		}
 		whole = replicas[:1]
 		nodes = append(nodes, replicas...)
 	}
@@ -400,12 +413,13 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 	limit := min(max(30*time.Second, time.Duration(r.Duration/10)*time.Second), 5*time.Minute)
 	all = append(all, blocks.CheckReceipts(ops, t.load.Violations()), money,
 		blocks.CheckOrder(ops, t.load.Accounts, t.load.Fund()),
-		histories.CheckLinearizable(t.load.Ops(), groups, members, blocks, limit))
+		histories.CheckLinearizable(t.load.Ops(), t.s.groups(), members, blocks, limit))
 	all = append(all, t.checkDataDirs(ctx)) // stops the nodes, which completes their traces
 	if t.soak != nil {
 		if err := t.soak.measureDisks(blocks); err != nil {
 			r.Problems = append(r.Problems, err.Error())
 		}
+		all = append(all, t.soak.backups.checkRestore(ctx, blocks, t.load.Fund(), filepath.Join(t.dir, "restore")))
 	}
 	return append(all, t.checkTraces(blocks)...)
 }

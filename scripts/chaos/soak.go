@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -41,18 +42,22 @@ type soak struct {
 	processor, replica, indexer *launch.Node
 	// archive is a second replica, and the only node that does not prune. The checks read the chain from it.
 	archive   *launch.Node
+	backups   backups
 	usage     usage.Series
 	warmUpOps []load.Op
 	notes     []string // for the report
 }
 
-// newSoak configures a cluster that has two replicas and an indexer. No node may run yet.
-func newSoak(cl *cluster.Cluster) (*soak, error) {
+// newSoak configures a cluster that has two replicas and an indexer, and its backups. No node may run yet.
+func newSoak(ctx context.Context, cl *cluster.Cluster) (*soak, error) {
 	s := &soak{cl: cl, processor: cl.Nodes[0].Node, replica: cl.Roles[0], archive: cl.Roles[1], indexer: cl.Roles[2]}
 	for _, n := range s.sampled() {
 		s.usage.Nodes = append(s.usage.Nodes, n.ID)
 	}
-	err := s.archive.Configure("sync", "mode", "block")
+	place, err := cl.SetUpBackups(ctx)
+	s.backups.cl = cl
+	s.backups.place = place
+	err = errors.Join(err, s.archive.Configure("sync", "mode", "block"))
 	var keys []string
 	for _, c := range []struct {
 		section, key string
@@ -119,7 +124,7 @@ func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
 	if err != nil {
 		return err
 	}
-	const payer = groups * members
+	payer := len(l.Accounts) - warmUpAccounts
 	message := fmt.Appendf(nil, `{"type":"transfer","to":%q,"asset":"native","amount":"1"}`, l.Accounts[payer+1].Pub)
 	for first := 0; first < warmUpPayments; first += warmUpList {
 		txs := make([]*block.Tx, warmUpList)
@@ -152,11 +157,13 @@ func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
 	return nil
 }
 
-// soakFaults carries out a plan after a warm-up, with samples.
+// soakFaults carries out a plan after a warm-up, with samples and backups.
 func (t *testbed) soakFaults(ctx context.Context, plan nemesis.Plan) (out nemesis.Outcome) {
 	sampling, stop := context.WithCancel(ctx)
 	sampled := make(chan error, 1)
 	go func() { sampled <- t.soak.sample(sampling, t.load.StartedAt, filepath.Join(t.s.out, "usage.jsonl")) }()
+	var timers sync.WaitGroup
+	timers.Go(func() { t.soak.backups.runTimers(sampling) })
 	fmt.Printf("warming up with %d payments\n", warmUpPayments)
 	err := t.soak.warmUp(ctx, t.load)
 	t.soak.usage.From = time.Since(t.load.StartedAt).Seconds()
@@ -165,6 +172,7 @@ func (t *testbed) soakFaults(ctx context.Context, plan nemesis.Plan) (out nemesi
 	}
 	t.soak.usage.To = time.Since(t.load.StartedAt).Seconds()
 	stop()
+	timers.Wait()
 	if err = errors.Join(err, <-sampled); err != nil {
 		out.Errors = append(out.Errors, err.Error())
 	}

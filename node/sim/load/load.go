@@ -32,7 +32,9 @@ type Config struct {
 	// Rate is the number of operations per second that all clients attempt together. 0 is for measurements: the clients
 	// never pause, have the default timeouts, and send no payment early or twice.
 	Rate float64
-	Seed uint64
+	// DefaultTimeouts gives the clients the default timeouts at any rate, so that they wait as long as users would.
+	DefaultTimeouts bool
+	Seed            uint64
 	// Balance replaces StartBalance, unless it is 0.
 	Balance uint64
 	// Nondeterministic means that a leader may reject a payment because the application has given two results for it.
@@ -77,6 +79,9 @@ type Op struct {
 	Hash    block.Hash
 	Call    time.Duration // since the start of the load
 	Return  time.Duration
+	// Resent is when the client began to send a payment that one node had got ahead of its turn, at Call. It is 0 for
+	// all other operations.
+	Resent  time.Duration
 	Tries   int
 	Outcome Outcome
 	Receipt client.Receipt
@@ -85,6 +90,9 @@ type Op struct {
 	GotBalance uint64
 	GotHeight  uint64
 }
+
+// Sent returns when the client began to wait for the answer that it got at Return.
+func (op *Op) Sent() time.Duration { return max(op.Call, op.Resent) }
 
 // Account is one account of the load.
 type Account struct {
@@ -190,7 +198,7 @@ func (l *Load) client(i int) (*client.Client, error) {
 }
 
 func (l *Load) options() client.Options {
-	if l.cfg.Rate == 0 {
+	if l.cfg.Rate == 0 || l.cfg.DefaultTimeouts {
 		return client.Options{HTTP: l.http, Chain: client.Chain{ID: l.chainID}}
 	}
 	return client.Options{
@@ -346,6 +354,8 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 	}
 	if op.Hash = tx.Hash(); op.Call == 0 {
 		op.Call = l.now()
+	} else {
+		op.Resent = l.now()
 	}
 	var copyReceipt chan client.Receipt
 	if duplicate {

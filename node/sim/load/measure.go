@@ -33,7 +33,7 @@ func Seconds(ops []Op, end time.Duration) []Second {
 			continue
 		}
 		out[i].Acks++
-		took[i] = append(took[i], op.Return-op.Call)
+		took[i] = append(took[i], op.Return-op.Sent())
 	}
 	for i, t := range took {
 		slices.Sort(t)
@@ -48,7 +48,7 @@ func Latencies(ops []Op) []time.Duration {
 	var took []time.Duration
 	for _, op := range ops {
 		if op.Kind == Transfer && op.Outcome == Done {
-			took = append(took, op.Return-op.Call)
+			took = append(took, op.Return-op.Sent())
 		}
 	}
 	slices.Sort(took)
@@ -109,7 +109,7 @@ func (l *Load) LongestWait(after time.Time) (longest time.Duration, complete boo
 		if op.Kind != Transfer || op.Outcome != Done {
 			continue
 		}
-		longest = max(longest, op.Return-op.Call)
+		longest = max(longest, op.Return-op.Sent())
 		if op.Call > since {
 			served[op.Account] = true
 		}

@@ -60,11 +60,7 @@ type Cluster struct {
 // New writes the files of a cluster and mounts the nodes' disks. It starts no node.
 func New(ctx context.Context, o Options) (*Cluster, error) {
 	args := []string{"init", "--nodes", strconv.Itoa(len(o.Hosts)), "--out", filepath.Join(o.Dir, "cluster")}
-	hosts := make([]string, len(o.Hosts))
-	for i, h := range o.Hosts {
-		hosts[i] = h.Addr.String()
-	}
-	args = append(args, "--hosts", strings.Join(hosts, ","), "--base-port", strconv.Itoa(basePort))
+	args = append(args, "--hosts", o.addresses(), "--base-port", strconv.Itoa(basePort))
 	for key, amount := range o.Fund {
 		args = append(args, "--fund", key+"="+strconv.FormatUint(amount, 10))
 	}
@@ -88,26 +84,10 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 			return nil, err
 		}
 		c.AddRole(file, "http://"+cfg.API.Listen,
-			o.Binary, "run", "--config", file, "--versions", strings.Join(o.Versions, ","))
+			o.Binary, "run", "--config", file, o.versionsFlag())
 	}
-	for i, h := range o.Hosts {
-		id := "node" + strconv.Itoa(i+1)
-		dir := filepath.Join(o.Dir, "cluster", id)
-		file := filepath.Join(dir, "config.json")
-		n := &Node{Trace: filepath.Join(o.Dir, id+".trace"), c: c}
-		n.Node = c.Add(file, "http://"+netip.AddrPortFrom(h.Addr, apiPort).String(),
-			o.Binary, "run", "--config", file, "--versions", strings.Join(o.Versions, ","), "--trace", n.Trace)
-		n.Host = h
-		n.Log = filepath.Join(o.Dir, id+".log")
-		n.Env = append(slices.Clone(o.Env), "BATON_CLOCK="+n.clockFile(), "BATON_DISK="+n.diskFaultFile())
-		c.Nodes = append(c.Nodes, n)
-		err := n.mount(o.DiskBytes)
-		if err == nil && o.Level > 0 {
-			err = n.Configure("raftify", "performance", o.Level)
-		}
-		if err != nil {
-			return nil, errors.Join(err, c.Close(""))
-		}
+	if err := c.addProcessors(); err != nil {
+		return nil, errors.Join(err, c.Close(""))
 	}
 	// The disk of node1 is not the data directory in which `init` has put the permission.
 	if _, err := c.Baton(ctx, "bootstrap", "--config", c.Nodes[0].Config); err != nil {
@@ -116,16 +96,69 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 	return c, nil
 }
 
+// addresses returns the addresses of the hosts, separated by commas.
+func (o *Options) addresses() string {
+	var all []string
+	for _, h := range o.Hosts {
+		all = append(all, h.Addr.String())
+	}
+	return strings.Join(all, ",")
+}
+
+func (o *Options) versionsFlag() string { return "--versions=" + strings.Join(o.Versions, ",") }
+
+// addProcessors adds a node with a disk for each host. Their config files must exist.
+func (c *Cluster) addProcessors() error {
+	o := &c.opts
+	for i, h := range o.Hosts {
+		id := "node" + strconv.Itoa(i+1)
+		file := filepath.Join(o.Dir, "cluster", id, "config.json")
+		n := &Node{Trace: filepath.Join(o.Dir, id+".trace"), c: c}
+		n.Node = c.Add(file, "http://"+netip.AddrPortFrom(h.Addr, apiPort).String(),
+			o.Binary, "run", "--config", file, o.versionsFlag(), "--trace", n.Trace)
+		n.Host = h
+		n.Log = filepath.Join(o.Dir, id+".log")
+		n.Env = append(slices.Clone(o.Env), "BATON_CLOCK="+n.clockFile(), "BATON_DISK="+n.diskFaultFile())
+		c.Nodes = append(c.Nodes, n)
+		if err := n.mount(o.DiskBytes); err != nil {
+			return err
+		}
+		if o.Level > 0 {
+			if err := n.Configure("raftify", "performance", o.Level); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // Baton runs the program with args in the sandbox's own namespace and returns its stdout. An error contains its stderr.
 func (c *Cluster) Baton(ctx context.Context, args ...string) ([]byte, error) {
+	return c.run(ctx, (*exec.Cmd).Start, args...)
+}
+
+// run is Baton with the function that starts the process.
+func (c *Cluster) run(ctx context.Context, start func(*exec.Cmd) error, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, c.opts.Binary, args...)
+	if args[0] != "init" { // it would write the newest version into the genesis file
+		cmd.Args = append(cmd.Args, c.opts.versionsFlag())
+	}
 	var out, stderr bytes.Buffer
 	cmd.Stdout = &out
 	cmd.Stderr = &stderr
-	if err := cmd.Run(); err != nil {
+	err := start(cmd)
+	if err == nil {
+		err = cmd.Wait()
+	}
+	if err != nil {
 		return nil, fmt.Errorf("baton %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(stderr.String()))
 	}
 	return out.Bytes(), nil
+}
+
+// RootKey returns the path of the root key.
+func (c *Cluster) RootKey() string {
+	return filepath.Join(c.opts.Dir, "cluster", "roots", "root1.json")
 }
 
 // NextVersion returns the version after one of Options.Versions, "" after the newest.

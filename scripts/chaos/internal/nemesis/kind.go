@@ -53,7 +53,7 @@ type Kind struct {
 // Kinds returns all kinds of faults in a fixed order.
 func Kinds() []Kind {
 	return slices.Concat(networkKinds(), processKinds(), diskKinds(), faultyDiskKinds(), clockKinds(), memberKinds(),
-		degradedKinds())
+		keyKinds(), degradedKinds())
 }
 
 // Possible returns the kinds of faults that are possible with this cluster. If short is set, it returns only those of

@@ -33,16 +33,16 @@ type Injected struct {
 	Start     float64 `json:"start_s"`
 	End       float64 `json:"end_s"`
 	Recovered float64 `json:"whole_s"`
-	// Majority is set if a node was still connected in both directions to a majority. Then the cluster had to make
-	// progress.
+	// Majority is set if a node was still connected in both directions to a majority, also while a second fault lasted.
+	// Then the cluster had to make progress.
 	Majority bool `json:"majority_connected"`
 	// Overlaps is set for a fault that was injected during another one.
 	Overlaps bool `json:"beside,omitempty"`
 	// LeaderBefore led before the fault, LeaderAfter after the recovery.
 	LeaderBefore string `json:"leader_before"`
 	LeaderAfter  string `json:"leader_after"`
-	// Gap is the longest time without an acknowledged payment that the fault may have caused, in seconds.
-	Gap float64 `json:"gap_s"`
+	// Wait is the longest wait of any client for a payment that the fault may have delayed, in seconds.
+	Wait float64 `json:"wait_s"`
 }
 
 // Outcome is the result of a plan.
@@ -134,6 +134,9 @@ func (r *runner) injectNext(ctx context.Context, k Kind) bool {
 		wait(ctx, alone)
 		if other := r.p.Kinds[r.rng.IntN(len(r.p.Kinds))]; !other.Exclusive && other.Name != k.Name {
 			second, secondRecord = r.inject(ctx, other, true)
+		}
+		if second != nil && !secondRecord.Majority {
+			firstRecord.Majority = false
 		}
 		hold -= alone
 	}

@@ -19,19 +19,20 @@ func failed() *Result {
 	v.Fail("I8: block 7 </script><b>is two")
 	r := &Run{
 		Nodes: 3, Verdicts: []*judge.Verdict{v},
-		Faults: []nemesis.Injected{{
-			Kind: "kill-leader", Class: nemesis.Process, Start: 1, End: 3, Recovered: 3.5,
-			Majority: true,
-		}},
+		Faults: []nemesis.Injected{
+			{Kind: "kill-leader", Detail: "SIGKILL", Start: 1, End: 3, Recovered: 3.5, Majority: true},
+			{Kind: "chain", Detail: "a line", Start: 2, End: 3, Recovered: 3.5, Majority: true, Overlaps: true},
+			{Kind: "kill-leader", Start: 4, End: 7, Recovered: 7.5},
+		},
 	}
+	// One client waits through the first fault while another one is served.
 	var ops []load.Op
-	for _, at := range []time.Duration{200, 900, 1100, 2600, 3100, 3900} {
+	for _, at := range [][2]time.Duration{{150, 200}, {850, 900}, {1050, 1100}, {2550, 2600}, {900, 3100}, {4100, 7100}} {
 		ops = append(ops, load.Op{
-			Kind: load.Transfer, Outcome: load.Done, Call: (at - 50) * time.Millisecond,
-			Return: at * time.Millisecond,
+			Kind: load.Transfer, Outcome: load.Done, Call: at[0] * time.Millisecond, Return: at[1] * time.Millisecond,
 		})
 	}
-	r.Measure(ops, 4*time.Second, []nemesis.Kind{
+	r.Measure(ops, 8*time.Second, []nemesis.Kind{
 		{Name: "kill-leader", Class: nemesis.Process},
 		{Name: "blackout", Class: nemesis.Network},
 	})
@@ -44,11 +45,18 @@ func TestMeasure(t *testing.T) {
 	if r.OK || r.Acknowledged != 6 || r.Seconds[0].Acks != 2 || r.Seconds[1].Acks != 1 || r.P50 != 50 {
 		t.Errorf("%+v", r)
 	}
-	if f := r.Faults[0]; f.Gap < 1.49 || f.Gap > 1.51 {
-		t.Errorf("the gap of the fault is %v s, want 1.5", f.Gap)
-	}
-	if k := r.Kinds[0]; k.Count != 1 || k.GapWorst != r.Faults[0].Gap || k.LostMajority != 0 || r.Kinds[1].Count != 0 {
-		t.Errorf("%+v", r.Kinds)
+	var text strings.Builder
+	r.writeWaits(&text)
+	const want = `  the longest wait of any client
+  fault                    count   median    worst  without a majority
+  kill-leader                  2    2.10s    2.10s  1 of them, worst 3.00s
+  blackout                     0
+
+  waits above 2 s with a majority
+   2.10s at    1.0s  kill-leader: SIGKILL; and chain: a line
+`
+	if text.String() != want {
+		t.Errorf("the waits are\n%swant\n%s", &text, want)
 	}
 }
 

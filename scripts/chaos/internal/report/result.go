@@ -87,11 +87,13 @@ type KindSummary struct {
 	Class string `json:"class"`
 	Text  string `json:"text"`
 	Count int    `json:"count"`
-	// GapMedian and GapWorst are times without an acknowledged payment, in seconds.
-	GapMedian float64 `json:"gap_median_s"`
-	GapWorst  float64 `json:"gap_worst_s"`
+	// WaitMedian and WaitWorst are of the longest wait of any client in each fault that left a majority, in seconds.
+	WaitMedian float64 `json:"wait_median_s"`
+	WaitWorst  float64 `json:"wait_worst_s"`
 	// LostMajority counts the faults that left no node connected to a majority. Then the cluster cannot make progress.
 	LostMajority int `json:"lost_majority"`
+	// WaitWithoutMajority is the longest wait of any client in those faults, in seconds.
+	WaitWithoutMajority float64 `json:"wait_without_majority_s"`
 }
 
 // Measure computes the fields that follow from the history.
@@ -117,45 +119,49 @@ func (r *Run) Measure(ops []load.Op, end time.Duration, kinds []nemesis.Kind) {
 	for _, g := range load.Gaps(ops, end, 500*time.Millisecond) {
 		r.Gaps = append(r.Gaps, Gap{g.From.Seconds(), g.To.Seconds()})
 	}
-	all := load.Gaps(ops, end, 0)
 	for i := range r.Faults {
-		r.Faults[i].Gap = longestGap(all, r.Faults[i])
+		r.Faults[i].Wait = longestWait(ops, r.Faults[i])
 	}
 	for _, k := range kinds {
-		s := KindSummary{Kind: k.Name, Class: string(k.Class), Text: k.Text}
-		var gaps []float64
-		for _, f := range r.Faults {
-			if f.Kind == k.Name {
-				s.Count++
-				gaps = append(gaps, f.Gap)
-				if !f.Majority {
-					s.LostMajority++
-				}
-			}
-		}
-		if s.Count > 0 {
-			slices.Sort(gaps)
-			s.GapMedian = gaps[(len(gaps)-1)/2]
-			s.GapWorst = gaps[len(gaps)-1]
-		}
-		r.Kinds = append(r.Kinds, s)
+		r.Kinds = append(r.Kinds, summarize(k, r.Faults))
 	}
 	slices.SortFunc(r.Faults, func(a, b nemesis.Injected) int { return cmp.Compare(a.Start, b.Start) })
 }
 
-// longestGap returns the longest gap that a fault may have caused. It considers gaps between the start of the fault and
-// the recovery, and counts only their time after the start.
-func longestGap(gaps []load.Gap, f nemesis.Injected) float64 {
-	w := 0.0
-	for _, g := range gaps {
-		from := g.From.Seconds()
-		to := g.To.Seconds()
-		if to < f.Start || from > f.Recovered {
+// longestWait returns the longest wait for a payment that was open between the start of a fault and the recovery, in
+// seconds. It counts only the time after the start.
+func longestWait(ops []load.Op, f nemesis.Injected) (longest float64) {
+	for i := range ops {
+		op := &ops[i]
+		if op.Kind == load.Transfer && op.Outcome == load.Done && op.Sent().Seconds() <= f.Recovered {
+			longest = max(longest, op.Return.Seconds()-max(op.Sent().Seconds(), f.Start))
+		}
+	}
+	return longest
+}
+
+// summarize returns the summary of those faults that are of one kind.
+func summarize(k nemesis.Kind, faults []nemesis.Injected) KindSummary {
+	s := KindSummary{Kind: k.Name, Class: string(k.Class), Text: k.Text}
+	var waits []float64
+	for _, f := range faults {
+		if f.Kind != k.Name {
 			continue
 		}
-		w = max(w, to-max(from, f.Start))
+		s.Count++
+		if f.Majority {
+			waits = append(waits, f.Wait)
+		} else {
+			s.LostMajority++
+			s.WaitWithoutMajority = max(s.WaitWithoutMajority, f.Wait)
+		}
 	}
-	return w
+	if len(waits) > 0 {
+		slices.Sort(waits)
+		s.WaitMedian = waits[(len(waits)-1)/2]
+		s.WaitWorst = waits[len(waits)-1]
+	}
+	return s
 }
 
 // Judge sets OK. It is true if there are no problems and no check failed.

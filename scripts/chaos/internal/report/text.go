@@ -17,8 +17,8 @@ func (r *Run) WriteText(w io.Writer) error {
 	var b strings.Builder
 	p := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	p("")
-	p("%d nodes, %.0f s, seed %d: %d payments acknowledged, %d reads, height %d", r.Nodes, r.Duration, r.Seed,
-		r.Acknowledged, r.Reads, r.Height)
+	p("%d nodes, %.0f s, seed %d: %d payments acknowledged (%.0f a second), %d reads, height %d", r.Nodes, r.Duration,
+		r.Seed, r.Acknowledged, float64(r.Acknowledged)/r.Duration, r.Reads, r.Height)
 	p(
 		"latency p50 %.1f ms, p99 %.1f ms, worst %.0f ms; %d leader changes, %d restarts; %d packets, %d dropped, %d "+
 			"rejected",
@@ -27,14 +27,7 @@ func (r *Run) WriteText(w io.Writer) error {
 		p("%s", note)
 	}
 	p("")
-	p("  %-24s %5s  %10s %10s  %s", "fault", "count", "gap median", "gap worst", "without a majority")
-	for _, k := range r.Kinds {
-		lost := ""
-		if k.LostMajority > 0 {
-			lost = fmt.Sprintf("%d", k.LostMajority)
-		}
-		p("  %-24s %5d  %9.2fs %9.2fs  %s", k.Kind, k.Count, k.GapMedian, k.GapWorst, lost)
-	}
+	r.writeWaits(&b)
 	p("")
 	for _, v := range r.Verdicts {
 		mark := map[judge.Result]string{
@@ -51,6 +44,38 @@ func (r *Run) WriteText(w io.Writer) error {
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+// longWait is the wait, in seconds, above which the text lists a fault that left a majority.
+const longWait = 2
+
+// writeWaits writes the longest waits of the clients by kind of fault, and then each long one with its faults.
+func (r *Run) writeWaits(b *strings.Builder) {
+	fmt.Fprintf(b, "  the longest wait of any client\n  %-24s %5s %8s %8s  %s\n", "fault", "count", "median", "worst",
+		"without a majority")
+	for _, k := range r.Kinds {
+		waits := ""
+		if k.Count > k.LostMajority {
+			waits = fmt.Sprintf("%7.2fs %7.2fs", k.WaitMedian, k.WaitWorst)
+		}
+		lost := ""
+		if k.LostMajority > 0 {
+			lost = fmt.Sprintf("%d of them, worst %.2fs", k.LostMajority, k.WaitWithoutMajority)
+		}
+		fmt.Fprintln(b, strings.TrimRight(fmt.Sprintf("  %-24s %5d %17s  %s", k.Kind, k.Count, waits, lost), " "))
+	}
+	heading := fmt.Sprintf("\n  waits above %d s with a majority\n", longWait)
+	for i, f := range r.Faults {
+		if f.Overlaps || !f.Majority || f.Wait <= longWait { // the wait of a first fault includes that of the second
+			continue
+		}
+		fmt.Fprintf(b, "%s  %5.2fs at %6.1fs  %s: %s", heading, f.Wait, f.Start, f.Kind, f.Detail)
+		heading = ""
+		if i+1 < len(r.Faults) && r.Faults[i+1].Overlaps {
+			fmt.Fprintf(b, "; and %s: %s", r.Faults[i+1].Kind, r.Faults[i+1].Detail)
+		}
+		fmt.Fprintln(b)
+	}
 }
 
 // WriteSummary writes a Markdown file with the command, the machine and the summary of each cluster. The plot of a

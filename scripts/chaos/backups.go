@@ -1,0 +1,146 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/sim/judge"
+	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
+)
+
+// backupEvery is a tenth of the period of baton-backup.timer, so that more faults hit a backup.
+const backupEvery = 30 * time.Second
+
+// backups are those of a soak run.
+type backups struct {
+	cl           *cluster.Cluster
+	place        cluster.Backups
+	runs, failed atomic.Int64
+}
+
+// runTimers does what baton-backup.timer does on each processor, until ctx ends.
+func (b *backups) runTimers(ctx context.Context) {
+	var timers sync.WaitGroup
+	for _, n := range b.cl.Nodes {
+		timers.Go(func() {
+			// The timers of real machines do not fire together either.
+			pause := backupEvery * time.Duration(n.Index) / time.Duration(len(b.cl.Nodes))
+			for launch.Sleep(ctx, pause) == nil {
+				pause = backupEvery
+				b.runs.Add(1)
+				if n.Admin(ctx, "backup", "--scheduled") != nil {
+					b.failed.Add(1) // faults cause that; the restore shows whether the other runs are enough
+				}
+			}
+		})
+	}
+	timers.Wait()
+}
+
+// saveLast backs up the last block. Then each node runs its timer once more, which lets it prune the saved blocks.
+func (b *backups) saveLast(ctx context.Context) error {
+	err := b.cl.Nodes[0].Admin(ctx, "backup")
+	for _, n := range b.cl.Nodes {
+		err = errors.Join(err, n.Admin(ctx, "backup", "--scheduled"))
+	}
+	return err
+}
+
+// checkRestore restores the last backup on empty disks, and compares all new nodes with the chain. The old nodes must
+// have stopped. If the check fails, the data directories are copied to keep.
+func (b *backups) checkRestore(ctx context.Context, c *judge.Chain, fund map[string]uint64, keep string,
+) *judge.Verdict {
+	v := judge.NewVerdict("a restore of the last backup gives each node the last block and all balances", "F7")
+	began := time.Now()
+	restored, err := b.cl.Restore(ctx, b.place)
+	if err != nil {
+		v.Fail("%v", err)
+		return v
+	}
+	err = awaitService(ctx, restored)
+	served := time.Since(began)
+	if err == nil {
+		err = compareNodes(ctx, v, restored, c, fund)
+	}
+	began = time.Now()
+	imported := ""
+	if err == nil {
+		imported, err = restored.ImportBlocks(ctx, b.place)
+	}
+	if err == nil {
+		// The node takes a block only if the next one names its hash, so the first block vouches for all.
+		_, err = restored.Nodes[0].Get(ctx, "/v1/blocks/1")
+	}
+	if err = errors.Join(err, restored.Err()); err != nil {
+		v.Fail("%v", err)
+	}
+	v.Describe("%d scheduled runs, of which faults ended %d; %d nodes served %.0f s after `restore` began; "+
+		"in another %.0f s %s %s", b.runs.Load(), b.failed.Load(), len(restored.Nodes), served.Seconds(),
+		time.Since(began).Seconds(), restored.Nodes[0].ID, imported)
+	if v.Result != judge.Fail {
+		keep = ""
+	}
+	if err := restored.Close(keep); err != nil {
+		v.Fail("%v", err)
+	}
+	return v
+}
+
+// awaitService waits until all nodes of a restored cluster vote and serve clients.
+func awaitService(ctx context.Context, cl *cluster.Cluster) error {
+	for _, n := range cl.Nodes {
+		if err := launch.Await(ctx, recoveryLimit, "the restored "+n.ID, func() (bool, error) {
+			var status api.Status
+			err := n.GetJSON(ctx, recoveryLimit, "/v1/status", &status)
+			voters := 0
+			for _, m := range status.Members {
+				if m.Voter {
+					voters++
+				}
+			}
+			if err == nil {
+				_, err = n.Get(ctx, "/readyz")
+			}
+			return voters == len(cl.Nodes), err
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// compareNodes compares the last block of the chain, and all balances and nonces, with each node of a restored cluster.
+func compareNodes(ctx context.Context, v *judge.Verdict, cl *cluster.Cluster, c *judge.Chain, fund map[string]uint64,
+) error {
+	for _, n := range cl.Nodes {
+		// The cluster has gone on with a block that replaces the processor key, and that block names its parent.
+		var next client.Block
+		if err := launch.Await(ctx, recoveryLimit, "the first new block on "+n.ID, func() (bool, error) {
+			return true, n.GetJSON(ctx, recoveryLimit, fmt.Sprint("/v1/blocks/", c.Height+1), &next)
+		}); err != nil {
+			return err
+		}
+		if want := c.Nodes[0].TipHash; next.ParentHash != want {
+			v.Fail("%s goes on from block %s, not from %s", n.ID, next.ParentHash, want)
+		}
+	}
+	nodes, err := cl.Sources()
+	if err != nil {
+		return err
+	}
+	money, err := c.CheckBalances(ctx, fund, nodes)
+	if err != nil {
+		return err
+	}
+	for _, text := range money.Violations {
+		v.Fail("%s", text)
+	}
+	return nil
+}

@@ -1,0 +1,88 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/cmd/launch"
+)
+
+// This file has the commands of node/docs/BACKUP.md.
+
+// Backups is the place to which a cluster backs up.
+type Backups struct {
+	dir string
+	key string // path of the backup key
+}
+
+// SetUpBackups makes a backup key and a directory, and configures all processors. None of them may run yet.
+func (c *Cluster) SetUpBackups(ctx context.Context) (Backups, error) {
+	b := Backups{dir: filepath.Join(c.opts.Dir, "backups"), key: filepath.Join(c.opts.Dir, "backup.key")}
+	genesis := filepath.Join(c.opts.Dir, "cluster", "genesis.json")
+	recipient, err := c.Baton(ctx, "key", "backup", "--genesis", genesis, "--out", b.key)
+	if err != nil {
+		return b, err
+	}
+	err = os.Mkdir(b.dir, 0o700)
+	for _, n := range c.Nodes {
+		err = errors.Join(err, n.Configure("backup", "to", b.dir),
+			n.Configure("backup", "recipient", strings.TrimSpace(string(recipient))))
+	}
+	return b, err
+}
+
+// Restore starts a new cluster from the highest state of the backups, on the hosts of c and with empty disks. The
+// nodes of c must have stopped. The new cluster has no replicas, and the caller must close it.
+func (c *Cluster) Restore(ctx context.Context, b Backups) (*Cluster, error) {
+	next := &Cluster{Cluster: launch.NewCluster(), opts: c.opts}
+	next.Genesis = c.Genesis
+	next.opts.Dir = filepath.Join(c.opts.Dir, "restore")
+	if err := next.restore(ctx, b); err != nil {
+		return nil, errors.Join(err, next.Close(""))
+	}
+	return next, nil
+}
+
+func (c *Cluster) restore(ctx context.Context, b Backups) error {
+	if err := os.Mkdir(c.opts.Dir, 0o700); err != nil {
+		return err
+	}
+	files := filepath.Join(c.opts.Dir, "cluster")
+	if _, err := c.Baton(ctx, "restore", "--from", b.dir, "--key", b.key, "--hosts", c.opts.addresses(),
+		"--out", files); err != nil {
+		return err
+	}
+	if err := c.addProcessors(); err != nil {
+		return err
+	}
+	if err := launch.Start(c.Cluster.Nodes[1:]...); err != nil {
+		return err
+	}
+	first := c.Nodes[0]
+	// The command asks the other nodes, which may still be starting. It must run on the host of its node.
+	if err := launch.Await(ctx, time.Minute, "recover start", func() (bool, error) {
+		_, err := c.run(ctx, first.Host.Start, "recover", "start", "--config", first.Config,
+			"--chain-id", c.Genesis.ChainID, "--restored", filepath.Join(files, "restored"))
+		return err == nil, err
+	}); err != nil {
+		return err
+	}
+	return first.Start()
+}
+
+// ImportBlocks gives all old blocks of the backups to the first node of a restored cluster, and returns the answer.
+func (c *Cluster) ImportBlocks(ctx context.Context, b Backups) (string, error) {
+	const pipe = `set -o pipefail; "$0" backup blocks --from "$1" --key "$2" | "$0" block import --config "$3" --in -`
+	cmd := exec.CommandContext(ctx, "bash", "-c", pipe, c.opts.Binary, b.dir, b.key, c.Nodes[0].Config)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("import the old blocks: %w: %s", err, out)
+	}
+	return strings.TrimSpace(string(out)), nil
+}
