@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/admin/backup"
 	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -96,19 +97,45 @@ func (s *storage) Delete(_ context.Context, name string) error {
 	return nil
 }
 
-// backedUpNode is the backup.Node of a process.
+// backedUpNode is the backup.Node of a process. Like the admin socket, it passes no request to a node that has been
+// told to stop, because that node closes its store.
 type backedUpNode struct {
-	*node.Node
-	p *process
+	node *node.Node
+	p    *process
 }
 
-// ExportState reads the state at once, because a node that is killed closes its store under a slow reader.
-func (n backedUpNode) ExportState(ctx context.Context, w io.Writer) error {
-	var state bytes.Buffer
-	if err := n.Node.ExportState(ctx, &state); err != nil {
+func (n backedUpNode) BackupStatus(ctx context.Context) (api.BackupStatus, error) {
+	if err := n.p.ctx.Err(); err != nil {
+		return api.BackupStatus{}, err
+	}
+	return n.node.BackupStatus(ctx)
+}
+
+func (n backedUpNode) RecordBackup(ctx context.Context, r api.BackupRecord) error {
+	if err := n.p.ctx.Err(); err != nil {
 		return err
 	}
-	_, err := state.WriteTo(w)
+	return n.node.RecordBackup(ctx, r)
+}
+
+func (n backedUpNode) ExportState(ctx context.Context, w io.Writer) error {
+	return n.export(w, func(all io.Writer) error { return n.node.ExportState(ctx, all) })
+}
+
+func (n backedUpNode) ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error {
+	return n.export(w, func(all io.Writer) error { return n.node.ExportHistory(ctx, all, blocks) })
+}
+
+// export reads all data at once, because a node that is killed closes its store under a slow reader.
+func (n backedUpNode) export(w io.Writer, read func(io.Writer) error) error {
+	if err := n.p.ctx.Err(); err != nil {
+		return err
+	}
+	var all bytes.Buffer
+	if err := read(&all); err != nil {
+		return err
+	}
+	_, err := all.WriteTo(w)
 	return err
 }
 
