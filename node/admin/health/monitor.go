@@ -44,8 +44,8 @@ var kinds = []kind{
 	{api.ReasonNoCluster, false, patience, "Start the missing nodes, and open the ports between the machines."},
 	{
 		api.ReasonNoMajority, true, 0,
-		"Start the silent machines, after `baton member replace` with their new files, or fix the network. " +
-			"Only if their disks are lost: `baton recover`.",
+		"Start the silent machines and their nodes, or fix the network. A node that you have replaced needs its new " +
+			"files. Only if too few disks are left for a majority: `baton recover`.",
 	},
 	{api.ReasonRecovering, false, 0, "Add machines with `baton member add`, see RECOVERY.md."},
 	{api.ReasonCutOff, true, patience, "Check the processors, and the network to them."},

@@ -154,7 +154,7 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Re
 		return refusing[0]
 	}
 	return criticalStatus("NO ANSWER: "+admin.OneLine(cmp.Or(errors.Join(errs...), ctx.Err(), os.ErrInvalid)),
-		"Check that the node is running, or ask another one with --api.")
+		"Check that the node is running; its log has the reason of an exit. Or ask another node with --api.")
 }
 
 func criticalStatus(text, next string) Report {

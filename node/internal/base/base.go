@@ -136,8 +136,11 @@ func Open(cfg *Config, files Files, genesis execution.GenesisSource) (_ *Base, e
 	return b, nil
 }
 
-// DirError adds the name of the data directory to err.
+// DirError adds the name of the data directory to err, and for a stale copy the command that replaces it.
 func (b *Base) DirError(err error) error {
+	if errors.Is(err, driver.ErrStaleDir) {
+		err = fmt.Errorf("%w; `baton reinit` moves it aside", err)
+	}
 	return fmt.Errorf("data directory %s: %w", b.cfg.DataDir, err)
 }
 
