@@ -61,7 +61,14 @@ func readScenario(t *testing.T, file string) (steps []step) {
 			name, machine, _ := strings.Cut(rest, " ")
 			aliases[name] = machine
 		case verb == "replace":
-			replacements = append(strings.Fields(rest), replacements...)
+			pair := strings.Split(rest, " -> ")
+			if len(pair) == 1 {
+				pair = strings.Fields(rest)
+			}
+			replacements = append(pair, replacements...)
+		case verb == "reset":
+			clear(aliases)
+			replacements = nil
 		case verb == "start":
 			blocks, err := plainCluster()
 			if err != nil {
