@@ -189,6 +189,9 @@ func TestGuide(t *testing.T) {
 			if name == "bridge" {
 				home["evmnode"] = build(t, `CGO_ENABLED=0 go -C node/modules/bridge/evmtest build -o "$OUT" ./evmnode`)
 			}
+			if name == "gameday" {
+				home["shop"] = "testdata/shop.sh"
+			}
 			if name == "validator" {
 				home = map[string]string{
 					"baton-validator.deb": build(t, `NAME=baton-validator scripts/deb/build.sh "$OUT"`),
