@@ -36,12 +36,27 @@ func (b *backups) runTimers(ctx context.Context) {
 				pause = backupEvery
 				b.runs.Add(1)
 				if n.Admin(ctx, "backup", "--scheduled") != nil {
-					b.failed.Add(1) // faults cause that; the restore shows whether the other runs are enough
+					b.failed.Add(1) // faults cause that
 				}
 			}
 		})
 	}
 	timers.Wait()
+}
+
+// checkTimers checks that the scheduled runs have kept up with a chain of some height. The restore cannot show that,
+// because saveLast catches up.
+func (b *backups) checkTimers(tip client.Height) *judge.Verdict {
+	v := judge.NewVerdict("the scheduled backups go on during faults", "F7")
+	saved := b.place.HighestState()
+	if saved < tip/2 {
+		v.Fail("the highest state is that of block %d, of %d", saved, tip)
+	}
+	if b.failed.Load() > b.runs.Load()/2 {
+		v.Fail("most runs have failed")
+	}
+	return v.Describe("%d runs, of which %d failed; the last state lacks %d blocks", b.runs.Load(), b.failed.Load(),
+		tip-saved)
 }
 
 // saveLast backs up the last block. Then each node runs its timer once more, which lets it prune the saved blocks.
@@ -81,9 +96,8 @@ func (b *backups) checkRestore(ctx context.Context, c *judge.Chain, fund map[str
 	if err = errors.Join(err, restored.Err()); err != nil {
 		v.Fail("%v", err)
 	}
-	v.Describe("%d scheduled runs, of which faults ended %d; %d nodes served %.0f s after `restore` began; "+
-		"in another %.0f s %s %s", b.runs.Load(), b.failed.Load(), len(restored.Nodes), served.Seconds(),
-		time.Since(began).Seconds(), restored.Nodes[0].ID, imported)
+	v.Describe("%d nodes served %.0f s after `restore` began; in another %.0f s %s %s", len(restored.Nodes),
+		served.Seconds(), time.Since(began).Seconds(), restored.Nodes[0].ID, imported)
 	if v.Result != judge.Fail {
 		keep = ""
 	}

@@ -341,6 +341,10 @@ func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 	end := time.Since(t.load.StartedAt)
 	finishing, cancel := context.WithTimeout(after, recoveryLimit)
 	t.load.Finish(finishing)
+	if finishing.Err() != nil {
+		out.Errors = append(out.Errors,
+			fmt.Sprintf("I14: a client got no answer within %v after the last fault", recoveryLimit))
+	}
 	cancel()
 	stopLoading()
 	r := &report.Run{Nodes: len(t.cl.Nodes), Seed: seed, Faults: out.Injected, Network: t.fabric.Stats()}
@@ -368,7 +372,7 @@ func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 
 // verdicts runs all checks. A node that does not answer is a failure too.
 func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute+2*t.s.duration)
 	defer cancel()
 	ops := t.load.Ops()
 	all := []*judge.Verdict{t.checkProcesses(), t.checkLeaders()}
@@ -390,6 +394,7 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 		if err != nil {
 			return failed(err)
 		}
+		all = append(all, t.soak.backups.checkTimers(t.watch.Height()))
 		if err := t.soak.backups.saveLast(ctx); err != nil {
 			r.Problems = append(r.Problems, err.Error())
 		}

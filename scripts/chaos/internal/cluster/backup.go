@@ -7,10 +7,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/node/client"
 )
 
 // This file has the commands of node/docs/BACKUP.md.
@@ -19,6 +21,17 @@ import (
 type Backups struct {
 	dir string
 	key string // path of the backup key
+}
+
+// HighestState returns the height of the highest saved state, or 0 if there is none.
+func (b Backups) HighestState() (highest client.Height) {
+	files, _ := filepath.Glob(filepath.Join(b.dir, "*", "states", "*")) // the pattern is valid
+	for _, file := range files {
+		digits, _, _ := strings.Cut(filepath.Base(file), "-")
+		height, _ := strconv.ParseUint(digits, 10, 64) // 0 for an unfinished file
+		highest = max(highest, client.Height(height))
+	}
+	return highest
 }
 
 // SetUpBackups makes a backup key and a directory, and configures all processors. None of them may run yet.
