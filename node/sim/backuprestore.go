@@ -214,7 +214,7 @@ func (d *drill) restore() error {
 // openState opens the highest state, or goes back to an older one. revoked is set if that has needed force.
 func (d *drill) openState(ctx context.Context, survey *backup.Survey) (_ *backup.State, revoked bool, _ error) {
 	key := d.place.key
-	name, err := survey.State(slices.Max(survey.Prefixes), key) // the name begins with the number of recoveries
+	name, err := survey.State(slices.Max(survey.Prefixes), key) // the name begins with the cluster's first term
 	if err != nil {
 		return nil, false, err
 	}
