@@ -27,7 +27,8 @@ func failed() *Result {
 	}
 	// One client waits through the first fault while another one is served.
 	var ops []load.Op
-	for _, at := range [][2]time.Duration{{150, 200}, {850, 900}, {1050, 1100}, {2550, 2600}, {900, 3100}, {4100, 7100}} {
+	payments := [][2]time.Duration{{150, 200}, {850, 900}, {1050, 1100}, {2550, 2600}, {900, 3100}, {4100, 7100}}
+	for _, at := range payments {
 		ops = append(ops, load.Op{
 			Kind: load.Transfer, Outcome: load.Done, Call: at[0] * time.Millisecond, Return: at[1] * time.Millisecond,
 		})
