@@ -214,7 +214,7 @@ func (d *drill) restore() error {
 // openState opens the highest state, or goes back to an older one. revoked is set if that has needed force.
 func (d *drill) openState(ctx context.Context, survey *backup.Survey) (_ *backup.State, revoked bool, _ error) {
 	key := d.place.key
-	name, err := survey.State(slices.Max(survey.Prefixes), key) // the name begins with the cluster's first term
+	name, err := survey.State(survey.Prefixes[len(survey.Prefixes)-1], key)
 	if err != nil {
 		return nil, false, err
 	}

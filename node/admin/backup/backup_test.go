@@ -88,6 +88,14 @@ func TestSplit(t *testing.T) {
 	}
 }
 
+func TestOrderOfPrefixes(t *testing.T) {
+	want := []string{"0-ffffffff-4567cdef", "9-0123abcd-4567cdef", "12-0123abcd-4567cdef", "20-00000000-4567cdef"}
+	got := slices.SortedFunc(slices.Values([]string{want[2], want[3], want[1], want[0]}), comparePrefixes)
+	if !slices.Equal(got, want) {
+		t.Errorf("the order is %q", got)
+	}
+}
+
 // namesOnly is a place with the names of files, and with the content of those that a run has written.
 type namesOnly struct {
 	dirs     map[string][]string

@@ -46,6 +46,11 @@ func prefixOf(cluster block.Hash, recipient string) string {
 	return fmt.Sprintf("%d-%x-%s", recovery.FormedIn(cluster), cluster[:4], keyID(recipient))
 }
 
+// comparePrefixes orders prefixes by the term with which they begin. It has no padding, so the longer one is greater.
+func comparePrefixes(a, b string) int {
+	return cmp.Or(cmp.Compare(strings.Index(a, "-"), strings.Index(b, "-")), strings.Compare(a, b))
+}
+
 func keyID(recipient string) string {
 	sum := sha256.Sum256([]byte(recipient))
 	return fmt.Sprintf("%x", sum[:4])

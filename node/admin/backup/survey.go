@@ -13,7 +13,7 @@ import (
 
 // Survey is what can be seen in a place without a key.
 type Survey struct {
-	// Prefixes are those that have a state, without those of other chains.
+	// Prefixes are those that have a state, without those of other chains. The oldest cluster comes first.
 	Prefixes []string
 	// Faults name the files that are damaged or missing, or cannot be read. Warnings name those that do not belong to
 	// the chain's backups, and gaps that the nodes know of. Reading from the place adds to both.
@@ -38,7 +38,7 @@ func NewSurvey(ctx context.Context, place Place, source block.Hash) (*Survey, er
 		return nil, err
 	}
 	s := &Survey{place: place, states: map[string][]stateFile{}}
-	for _, prefix := range slices.Sorted(slices.Values(names)) {
+	for _, prefix := range slices.SortedFunc(slices.Values(names), comparePrefixes) {
 		if prefixPattern.MatchString(prefix) && s.readPrefix(ctx, prefix, source) {
 			s.Prefixes = append(s.Prefixes, prefix)
 		}
