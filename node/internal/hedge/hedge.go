@@ -25,8 +25,12 @@ const (
 	// samples is how many of the newest samples count.
 	samples = 128
 	// outliers is how many of the highest samples are ignored, so that a failover does not slow down the next one.
-	// Delays that are more frequent than that are the cluster's normal speed.
+	// Delays that are more frequent than that count as the cluster's normal speed.
 	outliers = 3
+	// A series of failovers leaves more high samples than that, but with fast answers between them. So the delay exceeds
+	// Initial only while the cluster is slow at present: it is at most spread times the median of the newest samples.
+	newestSamples = 2*outliers + 1
+	spread        = 8
 )
 
 // Estimator has the recent latencies of one kind of request. The zero value has seen none. It is safe for concurrent
@@ -36,17 +40,19 @@ type Estimator struct {
 	recent    []time.Duration // the samples, the oldest first
 	periodEnd time.Time       // of the newest sample
 	usual     time.Duration   // the highest sample that is no outlier
+	present   time.Duration   // the median of the newest samples
 }
 
 // Delay returns how long to wait for an answer before another server is asked too. That is twice the highest usual
-// latency, but not less than least.
+// latency, within the bounds above, but not less than least.
 func (e *Estimator) Delay(least time.Duration) time.Duration {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if len(e.recent) == 0 {
 		return Initial
 	}
-	return min(max(2*e.usual, least), Longest)
+	most := min(max(spread*e.present, Initial), Longest)
+	return max(min(2*e.usual, most), least)
 }
 
 // Observe records the answer that has just arrived for a request that was sent at that time.
@@ -71,4 +77,6 @@ func (e *Estimator) Observe(sent time.Time) {
 	sorted := slices.Sorted(slices.Values(e.recent))
 	ignored := min(outliers, len(sorted)/4) // a few samples have no outliers yet
 	e.usual = sorted[len(sorted)-1-ignored]
+	sorted = slices.Sorted(slices.Values(e.recent[max(0, len(e.recent)-newestSamples):]))
+	e.present = sorted[(len(sorted)-1)/2]
 }

@@ -34,7 +34,9 @@ func TestDelay(t *testing.T) {
 		want("without an answer", Initial)
 		steady(1, time.Second)
 		want("after a slow first answer", 2*time.Second)
-		steady(3, 5*ms)
+		steady(1, 5*ms)
+		want("after a fast one", Initial)
+		steady(2, 5*ms)
 		want("after three fast ones", 40*ms)
 		steady(samples, 5*ms)
 		for range 10 {
@@ -42,6 +44,12 @@ func TestDelay(t *testing.T) {
 			want("after a failover under load", 40*ms)
 			steady(50, 5*ms)
 		}
+		for range 10 {
+			steady(1, 2*time.Second)
+			steady(5, 5*ms)
+		}
+		want("after a series of outages", Initial)
+		steady(samples, 5*ms)
 		steady(outliers+1, 400*ms)
 		want("when the cluster has become slow", 800*ms)
 		steady(samples, 30*ms)
@@ -80,7 +88,11 @@ func TestFewRequestsAreHedged(t *testing.T) {
 				}
 				e.answer(time.Second, 1, latency)
 			}
-			if hedged > requests/50 {
+			limit := requests / 50
+			if name == "heavy tail" {
+				limit = requests / 20 // 4 % take longer than Initial, and they look like a series of outages
+			}
+			if hedged > limit {
 				t.Errorf("%s: %d of %d requests are hedged", name, hedged, requests)
 			}
 		})

@@ -9,6 +9,9 @@ const periodMs = 100;
 const samples = 128;
 /** So many of the highest samples are ignored, so that a failover does not slow down the next one. */
 const outliers = 3;
+/** Above initialMs, the delay is at most spread times the median of the newest samples: outages do not raise it. */
+const newestSamples = 2 * outliers + 1;
+const spread = 8;
 
 /** The recent latencies of one kind of request. */
 export class Estimator {
@@ -20,7 +23,10 @@ export class Estimator {
     if (this.#recent.length === 0) return initialMs;
     const highestFirst = [...this.#recent].sort((a, b) => b - a);
     const ignored = Math.min(outliers, Math.floor(highestFirst.length / 4)); // a few samples have no outliers yet
-    return Math.min(Math.max(2 * highestFirst[ignored], leastMs), longestMs);
+    const newest = this.#recent.slice(-newestSamples).sort((a, b) => a - b);
+    const present = newest[Math.floor((newest.length - 1) / 2)];
+    const most = Math.min(Math.max(spread * present, initialMs), longestMs);
+    return Math.max(Math.min(2 * highestFirst[ignored], most), leastMs);
   }
 
   /** Records the latency of an answer that has just arrived. */
