@@ -61,11 +61,11 @@ func readScenario(t *testing.T, file string) (steps []step) {
 			name, machine, _ := strings.Cut(rest, " ")
 			aliases[name] = machine
 		case verb == "replace":
-			pair := strings.Split(rest, " -> ")
-			if len(pair) == 1 {
-				pair = strings.Fields(rest)
+			old, text, found := strings.Cut(rest, " -> ")
+			if !found {
+				t.Fatalf("%s: replace %s: the arrow is missing", file, rest)
 			}
-			replacements = append(pair, replacements...)
+			replacements = append([]string{old, text}, replacements...)
 		case verb == "reset":
 			clear(aliases)
 			replacements = nil

@@ -16,7 +16,7 @@
 //	on MACHINE, ...          run the indented lines below; a line that begins with > is expected output
 //	lab ARGUMENTS            run lab.sh
 //	alias NAME MACHINE...    from here on, that name stands for these machines
-//	replace OLD NEW          from here on, the chapters have that other text; write OLD -> NEW if a text has spaces
+//	replace OLD -> NEW       from here on, the chapters have that other text
 //	reset                    end all aliases and replacements
 //
 // To run one scenario with a package that exists, and to keep its machines after a failure:

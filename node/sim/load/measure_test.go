@@ -1,6 +1,7 @@
 package load
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -39,6 +40,17 @@ func TestLongestWait(t *testing.T) {
 		if longest, complete := l.LongestWait(l.StartedAt.Add(10)); longest != step.max || complete != step.complete {
 			t.Errorf("%+v: got %v, %v", step, longest, complete)
 		}
+	}
+}
+
+// A payment that one node has got ahead of its turn does not wait until its client sends it.
+func TestLatencyOfResentPayment(t *testing.T) {
+	ops := []Op{
+		{Kind: Transfer, Outcome: Done, Call: 1, Resent: 40, Return: 42},
+		{Kind: Transfer, Outcome: Done, Call: 1, Return: 42},
+	}
+	if got := Latencies(ops); !slices.Equal(got, []time.Duration{2, 41}) {
+		t.Errorf("the latencies are %v", got)
 	}
 }
 
