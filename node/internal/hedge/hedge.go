@@ -28,9 +28,10 @@ const (
 	// Delays that are more frequent than that count as the cluster's normal speed.
 	outliers = 3
 	// A series of failovers leaves more high samples than that, but with fast answers between them. So the delay exceeds
-	// Initial only while the cluster is slow at present: it is at most spread times the median of the newest samples.
-	newestSamples = 2*outliers + 1
-	spread        = 8
+	// Initial only if the cluster has been slow for a while, as in a burst of requests: it is at most spread times the
+	// highest median of any stretch of consecutive samples.
+	stretch = 2*outliers + 1
+	spread  = 4
 )
 
 // Estimator has the recent latencies of one kind of request. The zero value has seen none. It is safe for concurrent
@@ -40,7 +41,7 @@ type Estimator struct {
 	recent    []time.Duration // the samples, the oldest first
 	periodEnd time.Time       // of the newest sample
 	usual     time.Duration   // the highest sample that is no outlier
-	present   time.Duration   // the median of the newest samples
+	sustained time.Duration   // the highest median of a stretch
 }
 
 // Delay returns how long to wait for an answer before another server is asked too. That is twice the highest usual
@@ -51,7 +52,7 @@ func (e *Estimator) Delay(least time.Duration) time.Duration {
 	if len(e.recent) == 0 {
 		return Initial
 	}
-	most := min(max(spread*e.present, Initial), Longest)
+	most := min(max(spread*e.sustained, Initial), Longest)
 	return max(min(2*e.usual, most), least)
 }
 
@@ -77,6 +78,16 @@ func (e *Estimator) Observe(sent time.Time) {
 	sorted := slices.Sorted(slices.Values(e.recent))
 	ignored := min(outliers, len(sorted)/4) // a few samples have no outliers yet
 	e.usual = sorted[len(sorted)-1-ignored]
-	sorted = slices.Sorted(slices.Values(e.recent[max(0, len(e.recent)-newestSamples):]))
-	e.present = sorted[(len(sorted)-1)/2]
+	e.sustained = highestMedian(e.recent, min(stretch, len(e.recent)))
+}
+
+// highestMedian returns the highest median of any n consecutive values. Of two middle values the lower one counts.
+func highestMedian(values []time.Duration, n int) (highest time.Duration) {
+	window := make([]time.Duration, n)
+	for i := range len(values) - n + 1 {
+		copy(window, values[i:])
+		slices.Sort(window)
+		highest = max(highest, window[(n-1)/2])
+	}
+	return highest
 }

@@ -44,14 +44,22 @@ func TestDelay(t *testing.T) {
 			want("after a failover under load", 40*ms)
 			steady(50, 5*ms)
 		}
-		for range 10 {
-			steady(1, 2*time.Second)
-			steady(5, 5*ms)
+		outages := func(usual time.Duration) {
+			steady(samples, usual)
+			for range 10 {
+				steady(1, 2*time.Second)
+				steady(5, usual)
+			}
 		}
+		outages(5 * ms)
 		want("after a series of outages", Initial)
+		outages(100 * ms)
+		want("after a series of outages of a distant cluster", 400*ms)
 		steady(samples, 5*ms)
 		steady(outliers+1, 400*ms)
 		want("when the cluster has become slow", 800*ms)
+		steady(50, 5*ms)
+		want("before the next such burst", 800*ms)
 		steady(samples, 30*ms)
 		want("when it is faster again", 60*ms)
 		steady(outliers+1, time.Minute)
@@ -59,7 +67,7 @@ func TestDelay(t *testing.T) {
 	})
 }
 
-// Whatever the distribution of the latencies is, few requests outlast the delay.
+// Few requests outlast the delay. The exception are scattered latencies above Initial, which look like outages.
 func TestFewRequestsAreHedged(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	sometimesSlow := func(share float64) func() time.Duration {
@@ -90,7 +98,7 @@ func TestFewRequestsAreHedged(t *testing.T) {
 			}
 			limit := requests / 50
 			if name == "heavy tail" {
-				limit = requests / 20 // 4 % take longer than Initial, and they look like a series of outages
+				limit = requests / 20 // 4 % take longer than Initial
 			}
 			if hedged > limit {
 				t.Errorf("%s: %d of %d requests are hedged", name, hedged, requests)

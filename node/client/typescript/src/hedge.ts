@@ -9,35 +9,48 @@ const periodMs = 100;
 const samples = 128;
 /** So many of the highest samples are ignored, so that a failover does not slow down the next one. */
 const outliers = 3;
-/** Above initialMs, the delay is at most spread times the median of the newest samples: outages do not raise it. */
-const newestSamples = 2 * outliers + 1;
-const spread = 8;
+/** Above initialMs, the delay is at most spread times the highest median of any stretch of consecutive samples. */
+const stretch = 2 * outliers + 1;
+const spread = 4;
 
 /** The recent latencies of one kind of request. */
 export class Estimator {
   readonly #recent: number[] = [];
   #periodEnd = -Infinity;
+  #delayMs = initialMs;
 
-  /** Returns how long to wait for an answer before another node is asked too: twice the highest usual latency. */
+  /** Returns how long to wait for an answer before another node is asked too. */
   delayMs(): number {
-    if (this.#recent.length === 0) return initialMs;
-    const highestFirst = [...this.#recent].sort((a, b) => b - a);
-    const ignored = Math.min(outliers, Math.floor(highestFirst.length / 4)); // a few samples have no outliers yet
-    const newest = this.#recent.slice(-newestSamples).sort((a, b) => a - b);
-    const present = newest[Math.floor((newest.length - 1) / 2)];
-    const most = Math.min(Math.max(spread * present, initialMs), longestMs);
-    return Math.max(Math.min(2 * highestFirst[ignored], most), leastMs);
+    return this.#delayMs;
   }
 
   /** Records the latency of an answer that has just arrived. */
   observe(latencyMs: number): void {
     const now = performance.now();
-    if (now < this.#periodEnd) {
-      this.#recent.push(Math.max(this.#recent.pop()!, latencyMs));
+    const newest = this.#recent.length - 1;
+    if (now >= this.#periodEnd) {
+      this.#periodEnd = now + periodMs;
+      this.#recent.push(latencyMs);
+      if (this.#recent.length > samples) this.#recent.shift();
+    } else if (latencyMs > this.#recent[newest]) {
+      this.#recent[newest] = latencyMs;
+    } else {
       return;
     }
-    this.#periodEnd = now + periodMs;
-    this.#recent.push(latencyMs);
-    if (this.#recent.length > samples) this.#recent.shift();
+    const highestFirst = [...this.#recent].sort((a, b) => b - a);
+    const ignored = Math.min(outliers, Math.floor(highestFirst.length / 4)); // a few samples have no outliers yet
+    const sustained = highestMedian(this.#recent, Math.min(stretch, this.#recent.length));
+    const most = Math.min(Math.max(spread * sustained, initialMs), longestMs);
+    this.#delayMs = Math.max(Math.min(2 * highestFirst[ignored], most), leastMs);
   }
+}
+
+/** Returns the highest median of any n consecutive values. Of two middle values the lower one counts. */
+function highestMedian(values: number[], n: number): number {
+  let highest = 0;
+  for (let i = 0; i + n <= values.length; i++) {
+    const sorted = values.slice(i, i + n).sort((a, b) => a - b);
+    highest = Math.max(highest, sorted[Math.floor((n - 1) / 2)]);
+  }
+  return highest;
 }
