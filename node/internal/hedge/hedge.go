@@ -28,8 +28,8 @@ const (
 	// Delays that are more frequent than that count as the cluster's normal speed.
 	outliers = 3
 	// A series of failovers leaves more high samples than that, but with fast answers between them. So the delay exceeds
-	// Initial only if the cluster has been slow for a while, as in a burst of requests: it is at most spread times the
-	// highest median of any stretch of consecutive samples.
+	// Initial only if the cluster has been slow for a while: it is at most spread times the highest median of any stretch
+	// of consecutive samples. The price is that scattered slow requests are hedged, however regular they are.
 	stretch = 2*outliers + 1
 	spread  = 4
 )

@@ -134,6 +134,27 @@ test('slow refusals do not delay the next failover', (t) =>
     assert.equal(await user.submit(), 45);
   }));
 
+for (const [name, slowInARow, fastBetween, waitMs] of [
+  ['a series of outages delays the next failover little', 1, 5, 255],
+  ['a burst is remembered', 4, 20, 2005],
+]) {
+  test(name, (t) =>
+    inVirtualTime(t, async () => {
+      const user = new User();
+      await user.warmUp();
+      for (let round = 0; round < 4; round++) {
+        user.answer = () => sleep(1000);
+        await user.warmUp(slowInARow);
+        user.answer = () => sleep(5);
+        await sleep(100);
+        await user.warmUp(fastBetween);
+      }
+      const [dead] = user.nodes.order;
+      user.answer = (node) => (node === dead ? never : sleep(5));
+      assert.equal(await user.submit(), waitMs);
+    }));
+}
+
 test('a node that is slow once outlasts the quick refusals of nodes without the data', (t) =>
   inVirtualTime(t, async () => {
     const nodes = new Nodes({ nodes: urls });
