@@ -18,6 +18,8 @@ type Node struct {
 	disk string // mount point of its disk
 	size int64  // size of the disk in bytes
 
+	suspended time.Duration // the sum of all calls of ShiftClock
+
 	c *Cluster
 }
 
@@ -92,10 +94,13 @@ func (c *Cluster) Reap() {
 	}
 }
 
-// ShiftClock adds wall to the node's wall clock and suspended to its clock of suspended time. It works only with
-// programs that are built with the tag `faults`. They read the offsets from a file every few milliseconds.
+// ShiftClock sets the error of the node's wall clock, and advances its boot clock as if the machine had been suspended
+// for a further time. The boot clock never goes back, as on a real machine: a node's timers would wait until it has
+// caught up. It works only with programs that are built with the tag `faults`. They read the offsets from a file every
+// few milliseconds.
 func (n *Node) ShiftClock(wall, suspended time.Duration) error {
-	return writeAtomically(n.clockFile(), fmt.Sprintf("%d %d\n", int64(wall), int64(suspended)))
+	n.suspended += suspended
+	return writeAtomically(n.clockFile(), fmt.Sprintf("%d %d\n", int64(wall), int64(n.suspended)))
 }
 
 // InjectDiskFault sets the fault of the node's disk, such as "fsync-error" or "slow 120ms"; "" ends it. It works only

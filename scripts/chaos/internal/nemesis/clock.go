@@ -51,7 +51,7 @@ func jumpClock(leader bool) injector {
 			Targets: []string{n.ID}, Detail: fmt.Sprintf("%s by %v", n.ID, d),
 			Heal: func(context.Context) error {
 				defer w.release(i)
-				return n.ShiftClock(0, max(0, d/2)) // the clock of suspended time never goes back
+				return n.ShiftClock(0, 0)
 			},
 		}, nil
 	}
