@@ -54,7 +54,7 @@ func (n *Node) makeParts() (err error) {
 	others := (*otherMembers)(n)
 	err = b.Connect(n.finals, base.Role{
 		Node: n, Health: (*examination)(n), Follower: (*catchingUp)(n), Election: (*catchingUp)(n),
-		Members: n.client, Others: others, Blocks: n.oldBlocks,
+		Members: n.client, Backups: n.backups, Others: others, Blocks: n.oldBlocks,
 		States: b.NewSyncClient(genesis, others),
 	})
 	if err != nil {

@@ -24,6 +24,43 @@ func TestRestoreUnderLoad(t *testing.T) {
 	}
 }
 
+// A snapshot replaces all blocks of a node. If every node installs one between two backups, no block may get lost.
+func TestSnapshotsLeaveNoGapInBackups(t *testing.T) {
+	if testing.Short() || raceEnabled {
+		t.Skip("too long for -short and -race")
+	}
+	mustHaveNoProblems(t, func(p *payer, _, _, _ *machine) {
+		d := p.newDrill(&Fault{})
+		d.setUp(true)
+		d.mark(50)
+		backUp := func(m *machine) api.Backup {
+			res, err := m.backUp(d.place)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return res.Newest
+		}
+		saved := backUp(p.leader()).Height
+		d.mark(retainedBlocks + 400) // more than retention keeps, and than the last batch of a backfill adds
+		for _, m := range p.machines {
+			p.halt(m)
+			m.empty()
+			<-time.After(time.Second) // the checker counts an acknowledgement on its way only until the next start
+			m.start()
+			p.await(m.id+" has the unsaved blocks again", func() bool {
+				if !d.whole() || m.height() < saved {
+					return false
+				}
+				status, err := m.node().BackupStatus(t.Context())
+				return err == nil && status.Blocks.From <= saved+1
+			})
+		}
+		if newest := backUp(p.leader()); newest.From != 1 {
+			p.problem("the place has %v", newest)
+		}
+	})
+}
+
 // A node keeps the blocks that no backup has, over a restart, and warns. It gives them up when its disk is low.
 func TestPruningWaitsForBackups(t *testing.T) {
 	if testing.Short() || raceEnabled {

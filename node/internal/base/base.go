@@ -92,9 +92,10 @@ type Role struct {
 	}
 	Follower catchup.Follower
 	Health   health.Source
-	// Election and Members are nil on a replica.
+	// Election, Members and Backups are nil on a replica.
 	Election catchup.Election
 	Members  catchup.Members
+	Backups  execution.Backups
 	// Others are the other members, or the processors of a replica.
 	Others interface {
 		repair.Others
@@ -218,7 +219,7 @@ func (b *Base) CatchupDeps() catchup.Deps {
 		Store: b.Store, Chain: b.Final, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Monitor: b.Monitor,
 		Follower: h.Follower, Election: h.Election, Members: h.Members, States: h.States, Archive: h.Others,
 		CheckpointEvery: block.Height(b.cfg.State.CheckpointBlocks), Retention: b.cfg.Retention,
-		Logger: b.cfg.Logger,
+		Backups: h.Backups, Logger: b.cfg.Logger,
 	}
 }
 

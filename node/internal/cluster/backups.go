@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -93,14 +94,15 @@ func (b *Backups) Awaited() (block.Height, bool) {
 	if b.cfg.Monitor.DiskLow() || b.expected.Load() == nil {
 		return 0, false
 	}
-	// A run saves only blocks whose events are here, so the others cannot wait for it.
+	// A run saves only blocks whose events are here, so the saved range that counts is the last one that begins there
+	// or lower.
 	lowest, _ := b.cfg.Store.HistoryBase() // after an error it is not too high
-	for _, saved := range b.Record().Saved {
-		if saved.From <= lowest && lowest <= saved.To {
+	for _, saved := range slices.Backward(b.Record().Saved) {
+		if saved.From <= lowest {
 			return saved.To + 1, true
 		}
 	}
-	return lowest, true
+	return 1, true
 }
 
 // Problems returns a problem if the last run has failed, or the newest backup is old.

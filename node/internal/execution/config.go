@@ -93,7 +93,8 @@ type Disk interface {
 
 // Backups are those of a processor: *cluster.Backups.
 type Backups interface {
-	// Awaited returns the lowest block that must not be pruned before a backup has it, and false if there is none.
+	// Awaited returns the lowest block that the node must have until a backup has it, and false if there is none. After
+	// the install of a snapshot it may be below the node's lowest block.
 	Awaited() (block.Height, bool)
 }
 
