@@ -156,7 +156,11 @@ func (r *replay) start(e *trace.Event) error {
 		return fmt.Errorf("%w: a start without a chain", trace.ErrMalformed)
 	}
 	rep := replication.Position{SyncedTerm: *e.Synced, Tip: e.Ref.Ref()}
-	if r.restored[e.Node] && r.c.shownMore(hs, rep) {
+	switch {
+	case !r.restored[e.Node]:
+	case hs.Cfg.Version.Ver == 0 && r.replaced(hs):
+		r.c.Forget(hs.Inc) // a copy from before the join is like an empty directory, and joins like one (R26.10)
+	case r.c.shownMore(hs, rep):
 		r.c.election.Restored(hs.Inc)
 	}
 	r.c.election.Started(hs)
@@ -166,6 +170,16 @@ func (r *replay) start(e *trace.Event) error {
 		term: hs.Term,
 	}
 	return nil
+}
+
+// replaced reports whether the last run of a node has seen another incarnation than that of hs as the member.
+func (r *replay) replaced(hs core.HardState) bool {
+	last := r.nodes[hs.ID]
+	if last == nil {
+		return false
+	}
+	member, known := last.cfgs[0].Member(hs.ID)
+	return known && member.Inc != hs.Inc
 }
 
 func (r *replay) hard(n *replayed, e *trace.Event) error {

@@ -201,3 +201,22 @@ func TestReplayOfARestoredDir(t *testing.T) {
 	})
 	s.check(t, "R3: b")
 }
+
+// A copy from before its node has joined may join again, but only after another incarnation has replaced the node.
+func TestReplayOfACopyWithoutAConfiguration(t *testing.T) {
+	for member, want := range map[trace.Inc]string{{'b'}: "R3: b", {'x'}: ""} {
+		s := newScriptedTrace()
+		s.leads()
+		s.store("ab")
+		ack := trace.Event{Kind: trace.KindAck, Term: 1, To: "a", Ref: ref(s.block)}
+		s.add('b', ack)
+		if cfg := s.config(1, 2, "ac"); member != cfg.Members[1].Inc {
+			cfg.Members[1].Inc = member
+			s.add('b', trace.Event{Kind: trace.KindHard, Term: 1, Vote: "closed", Cfg: cfg})
+		}
+		s.lines = append(s.lines, trace.Event{Kind: trace.KindRestored, Node: "b", At: int64(len(s.lines))})
+		s.start('b', &trace.Config{}, s.genesis)
+		s.add('b', ack)
+		s.check(t, want)
+	}
+}
