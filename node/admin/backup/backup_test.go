@@ -229,6 +229,19 @@ func TestFollowerSavesOnlyWhatTheLeaderLacks(t *testing.T) {
 	}
 }
 
+func TestFollowerFillsAGapBetweenSavedBlocks(t *testing.T) {
+	place := newNamesOnly()
+	job, n, prefix := scheduled(t, place, api.HeightRange{From: 1, To: 900})
+	for _, saved := range []api.HeightRange{{From: 1, To: 100}, {From: 301, To: 700}} {
+		place.add(segmentName(prefix, saved, time.Now(), "node2"))
+	}
+	n.status.Leads = false
+	n.status.LeaderBase = 1
+	if res := mustRun(t, job); res.Blocks != 200 {
+		t.Errorf("it saves %d blocks", res.Blocks)
+	}
+}
+
 func TestLostSegmentOfTheNewestGroupIsSavedAgain(t *testing.T) {
 	place := newNamesOnly()
 	job, n, prefix := scheduled(t, place, api.HeightRange{From: 1, To: 10_005})

@@ -50,7 +50,7 @@ type Job struct {
 	// KeepDays is the number of days of which a state stays.
 	KeepDays int
 	// Scheduled is set for the timer, which runs on all nodes. Then only the leader saves a state, and only when one is
-	// due. Another node reads names, and saves only old blocks that the leader lacks.
+	// due. Another node reads names, and saves only old blocks that the leader lacks or has left out.
 	Scheduled bool
 	// Recheck forgets which blocks are saved, and takes as long as it needs to save the missing ones.
 	Recheck bool
@@ -173,7 +173,8 @@ func (r *run) save(ctx context.Context, states []stateFile) error {
 }
 
 // saveBlocks looks for the blocks up to the height top in the place, the newest first. Of those that are missing it
-// saves the ones up to the height own. It ends at a missing block that the node lacks too, or after a time.
+// saves the ones up to the height own, and those between saved ones: a leader has lacked them, and the next leader may
+// lose them before its turn. It ends at a missing block that the node lacks too, or after a time.
 func (r *run) saveBlocks(ctx context.Context, top, own block.Height, limit time.Duration) error {
 	listed := map[block.Height]bool{}
 	for began := time.Now(); time.Since(began) < limit; {
@@ -190,7 +191,7 @@ func (r *run) saveBlocks(ctx context.Context, top, own block.Height, limit time.
 			err = r.readGroup(ctx, group, top)
 		case gap.To < gap.From:
 			return nil
-		case gap.To > own:
+		case gap.To > own && !r.saved.surround(gap):
 			top = max(own, gap.From-1)
 		default:
 			err = r.saveSegment(ctx, gap)

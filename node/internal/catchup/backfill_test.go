@@ -46,6 +46,25 @@ func (o oldBlocks) OldBlocks(_ context.Context, from, to block.Height) iter.Seq2
 	}
 }
 
+// unsavedFrom are backups that lack the blocks from a height on.
+type unsavedFrom block.Height
+
+func (u unsavedFrom) Awaited() (block.Height, bool) { return block.Height(u), true }
+
+// Unsaved blocks are fetched beyond the retention, but not to a disk that has had no room for them.
+func TestBackfillOfUnsavedBlocks(t *testing.T) {
+	b, _ := newBackfill(t, 1)
+	b.deps.Chain = oldEvents{}
+	b.deps.Retention.Blocks = 21
+	b.deps.Backups = unsavedFrom(40)
+	for wasLow, want := range map[bool]block.Height{false: 40, true: 80} {
+		b.wasLow = wasLow
+		if _, lowest, _ := b.missing(); lowest != want {
+			t.Errorf("after a low disk: %t; it fetches down to %d", wasLow, lowest)
+		}
+	}
+}
+
 // The missing blocks are fetched down to the lowest one that retention keeps and that a member has.
 func TestBackfill(t *testing.T) {
 	for _, test := range []struct{ lowest, base, want block.Height }{{1, 1, 1}, {71, 1, 71}, {1, 50, 50}, {1, 90, 90}} {
