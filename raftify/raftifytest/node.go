@@ -37,6 +37,7 @@ type process struct {
 	lastTick  core.Instant
 	lastTurn  core.Instant
 	heartbeat []core.Message // the newest heartbeat, while this node leads
+	objected  bool           // a member has refused this run without evidence (R3.8)
 }
 
 // Core returns the running core, or nil if the node is down.
@@ -117,6 +118,9 @@ func (n *Node) handle(rd *core.Ready) {
 		}
 		c.Checker.Happened(n.ID, n.durable.Inc, n.durable.Boot, e)
 		c.count(n, e)
+		if e.Kind == core.EventAlarm && e.Peer == "" { // the checker allows no other such alarm
+			n.objected = true
+		}
 		if e.Kind == core.EventStale {
 			c.dirGivenUp(n)
 			return

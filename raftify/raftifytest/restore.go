@@ -102,9 +102,10 @@ func (c *Cluster) RestoreWithWitness(id core.NodeID) {
 	c.After(wait, func() {
 		c.Net.SetReliable(o.ID, n.ID, false)
 		// The removal of n may have been in progress. A member whose configuration does not have n neither answers n
-		// nor counts its messages (R3), so n may run on.
+		// nor counts its messages (R3), so n may run on. So may a run to which a member has objected before it asked o:
+		// it asks nobody any more, and never gets its rights (R3.8).
 		m, _ := o.durable.Cfg.Member(n.ID)
-		if member := m.Inc == n.durable.Inc; n.core != nil && member {
+		if member := m.Inc == n.durable.Inc; n.core != nil && member && !n.objected {
 			c.Checker.Fail("R3",
 				"%s still runs on a stale copy of its directory %v after its start, although %s has evidence", n.ID,
 				wait, o.ID)

@@ -79,6 +79,13 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
+// In this seed a member objects to a stale copy before the copy has asked the member with evidence.
+func TestObjectionBeforeEvidence(t *testing.T) {
+	if _, err := raftifytest.RunSeed(10338, nil, nil); err != nil {
+		t.Error(err)
+	}
+}
+
 // TestSeedIsDeterministic runs a seed twice and compares everything that happened.
 func TestSeedIsDeterministic(t *testing.T) {
 	last := uint64(5)
