@@ -46,14 +46,13 @@ func (c *Core) ExitNotice() ExitNotice {
 	return ExitNotice{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}
 }
 
-// endsRun reports whether a notice proves that run s has ended: it is for that run, or for a later one of the same
-// directory, which begins only after s has ended.
+// endsRun reports whether a notice proves that run s has ended. Only the notice of that very run does. A higher boot
+// number proves nothing: a copy that has joined again repeats the lower ones (R26.10).
 func (c *Core) endsRun(d ExitNotice, s nodeRun) bool {
 	if d.ID != s.id || d.Inc != s.inc {
 		return false
 	}
-	sameRun := d.Boot == s.boot && d.Session == s.session
-	return d.Boot > s.boot || sameRun
+	return d.Boot == s.boot && d.Session == s.session
 }
 
 // onExitNotice handles a verified notice. direct means that the notice arrived by itself, so this node may campaign at

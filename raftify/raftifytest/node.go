@@ -1,6 +1,7 @@
 package raftifytest
 
 import (
+	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
@@ -118,7 +119,7 @@ func (n *Node) handle(rd *core.Ready) {
 		}
 		c.Checker.Happened(n.ID, n.durable.Inc, n.durable.Boot, e)
 		c.count(n, e)
-		if e.Kind == core.EventAlarm && e.Peer == "" { // the checker allows no other such alarm
+		if e.Kind == core.EventAlarm && strings.Contains(e.Detail, "remembers more of this node") {
 			n.objected = true
 		}
 		if e.Kind == core.EventStale {

@@ -281,3 +281,56 @@ func TestDirFromBeforeBootstrap(t *testing.T) {
 	pass(t, dirFromBeforeBootstrap(false))
 	pass(t, dirFromBeforeBootstrap(true))
 }
+
+// A copy from before the join gives an incarnation a second life, with lower boot numbers. An exit notice of its first
+// life must not end the stickiness to the second one.
+func TestExitNoticeOfAnEarlierLife(t *testing.T) {
+	for seed := uint64(1); seed <= 10; seed++ {
+		r := newRun(nil, raftifytest.Config{Seed: seed, Nodes: 5, Voters: 4, Membership: automatic(5)})
+		joins := func() {
+			r.Start("5")
+			if !r.RunUntil(200*minET, func() bool {
+				if r.Holder() == "" {
+					return false
+				}
+				m, _ := r.Node(r.Holder()).Status.Cfg.Member("5")
+				return m.Voter && m.Inc == r.Node("5").Inc()
+			}) {
+				t.Fatalf("seed %d: 5 does not vote: %v", seed, r.Err())
+			}
+			r.spend(t, 5*minET)
+		}
+		others := []core.NodeID{"1", "2", "3"}
+		r.Backup("5")
+		joins()
+		for range 2 {
+			r.Crash("5")
+			r.Start("5")
+			r.spend(t, 10*minET)
+		}
+		r.elect(t, "5")
+		for _, id := range others {
+			r.Net.CutBoth("4", id)
+		}
+		r.Kill("5")
+		r.spend(t, beat) // 4 gets the notice, and repeats it in its pre-votes from now on
+		r.Net.CutBoth("4", "5")
+		r.LoseDisk("5")
+		joins()
+		r.Restore("5")
+		r.Checker.Forget(r.Node("5").Inc())
+		joins()
+		r.elect(t, "5")
+		for _, id := range others {
+			r.Net.HealLink("4", id)
+			r.Net.HealLink(id, "4")
+		}
+		r.spend(t, time.Duration(seed)*5*time.Millisecond)
+		for _, id := range others {
+			r.Net.CutBoth("5", id)
+		}
+		if err := r.Run(10 * minET); err != nil {
+			t.Errorf("seed %d: %v", seed, err)
+		}
+	}
+}
