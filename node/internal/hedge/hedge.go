@@ -27,9 +27,9 @@ const (
 	// outliers is how many of the highest samples are ignored, so that a failover does not slow down the next one.
 	// Delays that are more frequent than that count as the cluster's normal speed.
 	outliers = 3
-	// A series of failovers leaves more high samples than that, but with fast answers between them. So the delay exceeds
-	// Initial only if the cluster has been slow for a while: it is at most spread times the highest median of any stretch
-	// of consecutive samples. The price is that scattered slow requests are hedged, however regular they are.
+	// A series of failovers leaves more high samples than that, but with fast answers between them. So the delay
+	// exceeds Initial only if the cluster has been slow for a while: it is at most spread times the highest median of
+	// any stretch of consecutive samples. The price is that scattered slow requests are hedged, however regular.
 	stretch = 2*outliers + 1
 	spread  = 4
 )
