@@ -105,7 +105,10 @@ func (c *Cluster) RestoreWithWitness(id core.NodeID) {
 		// nor counts its messages (R3), so n may run on. So may a run to which a member has objected before it asked o:
 		// it asks nobody any more, and never gets its rights (R3.8).
 		m, _ := o.durable.Cfg.Member(n.ID)
-		if member := m.Inc == n.durable.Inc; n.core != nil && member && !n.objected {
+		runsAsMember := n.core != nil && m.Inc == n.durable.Inc
+		if runsAsMember && n.objected {
+			c.Count["objection before evidence"]++ // too rare for Branches
+		} else if runsAsMember {
 			c.Checker.Fail("R3",
 				"%s still runs on a stale copy of its directory %v after its start, although %s has evidence", n.ID,
 				wait, o.ID)

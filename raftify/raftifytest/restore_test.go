@@ -282,9 +282,9 @@ func TestDirFromBeforeBootstrap(t *testing.T) {
 	pass(t, dirFromBeforeBootstrap(true))
 }
 
-// A copy from before the join gives an incarnation a second life, with lower boot numbers. An exit notice of its first
-// life must not end the stickiness to the second one.
-func TestExitNoticeOfAnEarlierLife(t *testing.T) {
+// A copy from before the join reuses an incarnation, with lower boot numbers. An exit notice of a run before the
+// restore must not end the stickiness to a run after it.
+func TestExitNoticeOfReusedIncarnation(t *testing.T) {
 	for seed := uint64(1); seed <= 10; seed++ {
 		r := newRun(nil, raftifytest.Config{Seed: seed, Nodes: 5, Voters: 4, Membership: automatic(5)})
 		joins := func() {

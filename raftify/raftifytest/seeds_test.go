@@ -81,8 +81,12 @@ func TestSeeds(t *testing.T) {
 
 // In this seed a member objects to a stale copy before the copy has asked the member with evidence.
 func TestObjectionBeforeEvidence(t *testing.T) {
-	if _, err := raftifytest.RunSeed(10338, nil, nil); err != nil {
-		t.Error(err)
+	c, err := raftifytest.RunSeed(10338, nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.Count["objection before evidence"] == 0 {
+		t.Error("this seed no longer has such an objection: search for another one")
 	}
 }
 
