@@ -90,9 +90,15 @@ func TestSplit(t *testing.T) {
 
 func TestOrderOfPrefixes(t *testing.T) {
 	want := []string{"0-ffffffff-4567cdef", "9-0123abcd-4567cdef", "12-0123abcd-4567cdef", "20-00000000-4567cdef"}
-	got := slices.SortedFunc(slices.Values([]string{want[2], want[3], want[1], want[0]}), comparePrefixes)
-	if !slices.Equal(got, want) {
-		t.Errorf("the order is %q", got)
+	place := newNamesOnly()
+	place.dirs[""] = slices.Sorted(slices.Values(want))
+	for _, prefix := range want {
+		place.add(newStateFile(prefix, 1, time.Now(), "node1").name)
+	}
+	survey, err := NewSurvey(t.Context(), place, block.Hash{})
+	must(t, err)
+	if !slices.Equal(survey.Prefixes, want) {
+		t.Errorf("the order is %q", survey.Prefixes)
 	}
 }
 

@@ -5,12 +5,19 @@ import (
 	"errors"
 	"iter"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 var errPruned = errors.New("no member has it")
@@ -51,17 +58,36 @@ type unsavedFrom block.Height
 
 func (u unsavedFrom) Awaited() (block.Height, bool) { return block.Height(u), true }
 
+// lowDiskUntil is a node whose disk is low up to a time.
+type lowDiskUntil time.Time
+
+func (l lowDiskUntil) Examine(now time.Time) []api.Problem {
+	if now.Before(time.Time(l)) {
+		return []api.Problem{{Reason: api.ReasonDiskLow}}
+	}
+	return nil
+}
+
 // Unsaved blocks are fetched beyond the retention, but not to a disk that has had no room for them.
 func TestBackfillOfUnsavedBlocks(t *testing.T) {
-	b, _ := newBackfill(t, 1)
-	b.deps.Chain = oldEvents{}
-	b.deps.Retention.Blocks = 21
-	b.deps.Backups = unsavedFrom(40)
-	for wasLow, want := range map[bool]block.Height{false: 40, true: 80} {
-		b.wasLow = wasLow
-		if _, lowest, _ := b.missing(); lowest != want {
-			t.Errorf("after a low disk: %t; it fetches down to %d", wasLow, lowest)
-		}
+	for lowFor, want := range map[time.Duration]block.Height{0: 40, 3 * backfillCheck: 80} {
+		synctest.Test(t, func(t *testing.T) {
+			blocks := storetest.Chain(100)
+			s := installedStore(t, blocks, 90)
+			members := oldEvents{Archive: oldBlocks{blocks: blocks}}
+			monitor := health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())
+			b := NewBackfill(Deps{
+				Store: s, Chain: members, Archive: members, Monitor: monitor,
+				Retention: settings.Retention{Blocks: 21}, Backups: unsavedFrom(40),
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), 10*backfillCheck) // in virtual time
+			defer cancel()
+			go monitor.Run(ctx, lowDiskUntil(time.Now().Add(lowFor)))
+			b.Run(ctx)
+			if s.Base() != want {
+				t.Errorf("after a disk that was low for %v: blocks from %d on, want %d", lowFor, s.Base(), want)
+			}
+		})
 	}
 }
 
