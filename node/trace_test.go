@@ -199,6 +199,21 @@ func TestTraceIsJudgedByTheCheckerOfTheSimulator(t *testing.T) {
 	}
 }
 
+// The store may finish a write before the step ends. The process can be killed then, so the trace must have the write.
+func TestTraceHasWritesBeforeTheStore(t *testing.T) {
+	var out bytes.Buffer
+	w := trace.New(&out, zerolog.Nop())
+	w.Election(core.Ready{HardState: &core.HardState{Term: 1}})
+	if !strings.Contains(out.String(), `"k":"hard"`) {
+		t.Errorf("the file lacks the hard state: %q", &out)
+	}
+	built := block.New(block.Header{ChainID: "c", Height: 1, ChainVersion: "v", Proposer: "node1"}, nil)
+	w.Chain("node1", true, &replication.Ready{Writes: []replication.Write{{Seq: 1, Append: []*block.Block{built}}}})
+	if !strings.Contains(out.String(), `"k":"block"`) {
+		t.Errorf("the file lacks the block: %q", &out)
+	}
+}
+
 // A trace whose last line is incomplete after a crash can be read up to that line. Other files are refused.
 func TestReadTrace(t *testing.T) {
 	var out bytes.Buffer

@@ -4,8 +4,8 @@
 // # Promise
 //
 //   - A line is in the file before its action can have an effect outside the process. So the trace of a killed process
-//     contains every action that other nodes may have observed. It may contain actions that did not happen; the node's
-//     durable state or its core already permitted them.
+//     contains every action that other nodes or its own next run may have observed. It may contain actions that did
+//     not happen; the node's durable state or its core already permitted them.
 //   - "at" is the machine's monotonic clock, so traces of several processes on one machine can be merged in causal
 //     order.
 //
@@ -34,5 +34,5 @@
 // The promise holds for a regular file. `baton run` never waits for the reader of a pipe: it drops lines instead.
 //
 // Heartbeats and pre-votes are not recorded, because the checker does not need them. Nothing is fsynced. Without a
-// trace the package does nothing; with one, a step of the owner loop with events costs one write(2).
+// trace the package does nothing; with one, a step of the owner loop with events costs a few calls of write(2).
 package trace

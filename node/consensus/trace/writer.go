@@ -99,10 +99,13 @@ func (tw *Writer) Start(id core.NodeID, s core.Status, synced core.Term, tip, co
 	tw.commit = commit
 }
 
-// Election records the actions of the election core.
+// Election records the actions of the election core. If they include a hard state, it calls Flush, as Chain does.
 func (tw *Writer) Election(rd core.Ready) {
 	if tw == nil {
 		return
+	}
+	if rd.HardState != nil {
+		defer tw.Flush()
 	}
 	tw.mu.Lock()
 	defer tw.mu.Unlock()
@@ -147,9 +150,15 @@ func (tw *Writer) Elected(term core.Term, reports []core.Report) {
 
 // Chain records the actions of the replication core, in the order in which the simulator's checker expects them. id is
 // this node's id. Messages are recorded by Message when they are sent.
+//
+// If the actions include a write, Chain calls Flush. The store writes on a goroutine of its own, so a killed process
+// could otherwise leave a block on its disk that no trace has.
 func (tw *Writer) Chain(id core.NodeID, lead bool, r *replication.Ready) {
 	if tw == nil {
 		return
+	}
+	if len(r.Writes) > 0 {
+		defer tw.Flush()
 	}
 	tw.mu.Lock()
 	defer tw.mu.Unlock()
