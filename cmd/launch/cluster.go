@@ -123,7 +123,7 @@ func Kill(nodes ...*Node) {
 	}
 	for _, n := range nodes {
 		if p := n.Process(); p != nil {
-			<-p.Ended()
+			p.Kill()
 		}
 	}
 }

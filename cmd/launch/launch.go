@@ -8,6 +8,7 @@ package launch
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -121,11 +122,18 @@ func (p *Process) Expect() { p.expected.Store(true) }
 // Expected reports whether Expect was called.
 func (p *Process) Expected() bool { return p.expected.Load() }
 
-// Kill ends the process and its process group with SIGKILL, and returns when the process has ended.
+// Kill ends the process and its process group with SIGKILL, and returns when the process has ended. If this program
+// adopts orphans, as the first process of a PID namespace does, Kill also waits for the rest of the group. A killed
+// worker keeps its ports until it has ended, which can be after its supervisor.
 func (p *Process) Kill() {
 	p.Expect()
 	p.signalGroup(syscall.SIGKILL)
 	<-p.ended
+	for {
+		if _, err := syscall.Wait4(-p.PID(), nil, 0, nil); err != nil && !errors.Is(err, syscall.EINTR) {
+			return // no child is left in the group
+		}
+	}
 }
 
 // signalGroup sends a signal to the process group. The only possible error is that its processes have ended.

@@ -101,7 +101,7 @@ func (n *Node) Running() bool {
 	return p != nil && p.Running()
 }
 
-// Kill sends SIGKILL to the node's worker and supervisor, and waits until the supervisor has ended.
+// Kill sends SIGKILL to the node's worker and supervisor, and waits as [Process.Kill] does.
 func (n *Node) Kill() { Kill(n) }
 
 // SignalKill is Kill without the wait. A process that is blocked in a disk operation ends only after that operation.

@@ -78,22 +78,6 @@ func children(parent int) (all []process) {
 	return all
 }
 
-// Reap waits for zombies whose parent was killed, such as the worker of a killed supervisor. The kernel makes them
-// children of this program, because it is the first process of its PID namespace.
-func (c *Cluster) Reap() {
-	running := map[int]bool{}
-	for _, n := range c.Nodes {
-		if n.Running() {
-			running[n.Process().PID()] = true
-		}
-	}
-	for _, p := range children(1) {
-		if p.state == "Z" && p.name == "(baton)" && !running[p.pid] {
-			_, _ = syscall.Wait4(p.pid, nil, syscall.WNOHANG, nil)
-		}
-	}
-}
-
 // ShiftClock sets the error of the node's wall clock, and advances its boot clock as if the machine had been suspended
 // for a further time. The boot clock never goes back, as on a real machine: a node's timers would wait until it has
 // caught up. It works only with programs that are built with the tag `faults`. They read the offsets from a file every

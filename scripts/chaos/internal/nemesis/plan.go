@@ -240,7 +240,6 @@ func (w *World) WaitHealthy(ctx context.Context, limit time.Duration) error {
 	w.mu.Unlock()
 	why := ""
 	err := w.until(ctx, limit, func() bool {
-		w.Cluster.Reap()
 		if err := w.start(w.nodes()...); err != nil {
 			why = err.Error()
 			return false
