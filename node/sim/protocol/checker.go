@@ -35,6 +35,9 @@ type Checker struct {
 	signed    map[block.Height]block.Hash
 	applied   map[string]block.Height
 	rejected  map[string]bool
+	// detached are reported commits that do not extend the committed chain. Without this set, each of their descendants
+	// would be followed down to the first one, which takes hours in a long trace.
+	detached map[block.Hash]bool
 }
 
 type termHeight struct {
@@ -65,6 +68,7 @@ func NewChecker(genesis *block.Block) *Checker {
 		signed:    map[block.Height]block.Hash{},
 		applied:   map[string]block.Height{},
 		rejected:  map[string]bool{},
+		detached:  map[block.Hash]bool{},
 	}
 }
 
@@ -319,8 +323,14 @@ func (c *Checker) decide(ref replication.Ref) {
 	var rev []*block.Block
 	at := ref
 	for int(at.Height) >= len(c.committed) {
+		if c.detached[at.Hash] {
+			c.detached[ref.Hash] = true
+			c.fail("I8: committed block %v rests on %v, which does not extend the committed chain", ref, at)
+			return
+		}
 		b := c.blocks[at.Hash]
 		if b == nil {
+			c.detached[ref.Hash] = true
 			c.fail("I8: committed block %v was never built", at)
 			return
 		}
@@ -328,6 +338,7 @@ func (c *Checker) decide(ref replication.Ref) {
 		at = replication.Ref{Height: at.Height - 1, Hash: b.Header.Parent}
 	}
 	if c.committed[at.Height] != at.Hash {
+		c.detached[ref.Hash] = true
 		c.fail("I8: %v, below the newly committed %v, is not the committed %d/%x", at, ref, at.Height,
 			c.committed[at.Height][:4])
 		return

@@ -220,3 +220,24 @@ func TestReplayOfACopyWithoutAConfiguration(t *testing.T) {
 		s.check(t, want)
 	}
 }
+
+// A long trace with an early violation must be judged in linear time, so the search ends at the last reported commit.
+func TestReplayStopsAtAReportedCommit(t *testing.T) {
+	s := newScriptedTrace()
+	s.leads()
+	c := NewChecker(s.genesis)
+	if _, err := Replay(c, s.lines); err != nil {
+		t.Fatal(err)
+	}
+	parent := block.Hash{1} // nobody has built it
+	for h := block.Height(3); h <= 5; h++ {
+		b := block.New(block.Header{ChainID: "t", ChainVersion: "v1", Height: h, Parent: parent, Proposer: "a"}, nil)
+		c.Block(b)
+		c.Committed("a", ref(b).Ref(), 1)
+		parent = b.Hash()
+	}
+	broken := c.Violations()
+	if len(broken) != 3 || !strings.Contains(broken[0], "never built") || !strings.Contains(broken[2], "rests on 4/") {
+		t.Errorf("violations: %q", broken)
+	}
+}
