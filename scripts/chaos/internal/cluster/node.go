@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -29,7 +30,7 @@ func (n *Node) Worker() int {
 		return 0
 	}
 	for _, p := range children(n.Process().PID()) {
-		if p.state != "Z" && p.state != "X" {
+		if p.runs() {
 			return p.pid
 		}
 	}
@@ -43,17 +44,24 @@ func (n *Node) KillWorker() bool {
 	return pid != 0 && syscall.Kill(pid, syscall.SIGKILL) == nil
 }
 
-// KillSupervisor kills only the supervisor. The worker must then end too. It returns false if the node has no
-// supervisor.
-func (n *Node) KillSupervisor() bool {
-	if n.Worker() == 0 {
-		return false
+// KillSupervisor kills only the supervisor, and returns the PID of the worker, which must then end too. It returns 0 if
+// the node has no supervisor.
+func (n *Node) KillSupervisor() (worker int) {
+	worker = n.Worker()
+	if worker == 0 {
+		return 0
 	}
 	p := n.Process()
 	p.Expect()
 	_ = syscall.Kill(p.PID(), syscall.SIGKILL)
 	<-p.Ended()
-	return true
+	return worker
+}
+
+// OrphanRuns reports whether a worker whose supervisor was killed still runs. The kernel has made it a child of this
+// program, which is the first process of its PID namespace.
+func OrphanRuns(worker int) bool {
+	return slices.ContainsFunc(children(1), func(p process) bool { return p.pid == worker && p.runs() })
 }
 
 // process has the first fields of /proc/PID/stat.
@@ -61,6 +69,8 @@ type process struct {
 	pid, parent int
 	name, state string
 }
+
+func (p process) runs() bool { return p.state != "Z" && p.state != "X" }
 
 // children returns the children of a process.
 func children(parent int) (all []process) {

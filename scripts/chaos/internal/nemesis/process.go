@@ -8,6 +8,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
 )
 
 func processKinds() []Kind {
@@ -272,14 +274,28 @@ func killWorker(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) 
 	}}, nil
 }
 
+// orphanLimit is how long a worker may outlive its supervisor.
+const orphanLimit = 30 * time.Second
+
 func killSupervisor(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 	i, err := w.reserveMortal(ctx, rng, true)
 	if err != nil {
 		return nil, err
 	}
-	if !w.Cluster.Nodes[i].KillSupervisor() {
+	n := w.Cluster.Nodes[i]
+	worker := n.KillSupervisor()
+	if worker == 0 {
 		w.release(i)
 		return nil, ErrNoVictim
 	}
-	return w.restartOnHeal("SIGKILL to the supervisor", i), nil
+	heal := func(ctx context.Context) error {
+		defer w.release(i)
+		// The worker stops in order, which takes seconds during another fault. systemd would wait for it, too.
+		err := w.Watcher.Await(ctx, orphanLimit, "the end of the worker", func() bool {
+			return !cluster.OrphanRuns(worker)
+		})
+		n.Kill() // reaps the worker
+		return errors.Join(err, w.start(i))
+	}
+	return &Active{Targets: []string{w.label(i)}, Detail: "SIGKILL to the supervisor", Heal: heal}, nil
 }
