@@ -253,6 +253,9 @@ func (d *drill) importHistory(survey *backup.Survey, saved block.Height) error {
 	ctx := context.Background()
 	d.await("all machines vote after the restore", d.whole)
 	n := oneOf(d.rng, d.machines...).node()
+	// The guide imports on the first node. Another one may have installed a later snapshot, and must first fetch the
+	// blocks between that one and the restored state: no backup has them.
+	d.await("the importing node has the restored block", func() bool { return n.Status().Base <= saved })
 	var imported api.ImportedHistory
 	for _, prefix := range slices.Backward(survey.Prefixes) {
 		var history bytes.Buffer
