@@ -206,7 +206,7 @@ func (d *drill) restore() error {
 		d.rotateUntilDone(first, true, false)
 	}
 	d.beginLoad(d.machines)
-	err = d.importHistory(survey, saved)
+	err = d.importHistory(first, survey, saved)
 	d.startReplicas()
 	return err
 }
@@ -249,13 +249,12 @@ func (d *drill) writeFiles(state *backup.State) {
 }
 
 // importHistory feeds the old blocks to one node, and waits until every node has every receipt up to the saved height.
-func (d *drill) importHistory(survey *backup.Survey, saved block.Height) error {
+func (d *drill) importHistory(first *machine, survey *backup.Survey, saved block.Height) error {
 	ctx := context.Background()
 	d.await("all machines vote after the restore", d.whole)
-	n := oneOf(d.rng, d.machines...).node()
-	// The guide imports on the first node. Another one may have installed a later snapshot, and must first fetch the
-	// blocks between that one and the restored state: no backup has them.
-	d.await("the importing node has the restored block", func() bool { return n.Status().Base <= saved })
+	// The guide imports on the first node. Another one may have installed a later snapshot, and then lacks the blocks
+	// and events between that one and the restored state for a while.
+	n := first.node()
 	var imported api.ImportedHistory
 	for _, prefix := range slices.Backward(survey.Prefixes) {
 		var history bytes.Buffer
