@@ -47,6 +47,9 @@ type DiskFault struct {
 
 var errIO = &fs.PathError{Op: "fsync", Path: "disk", Err: syscall.EIO}
 
+// failureDelay is the time that an fsync takes to fail.
+const failureDelay = time.Millisecond
+
 // inode is a file or a directory.
 type inode struct {
 	children map[string]*inode // of a directory
@@ -213,7 +216,8 @@ func (d *Disk) copyInode(i *inode, percent int, done map[*inode]*inode) *inode {
 //
 // With canWait it may be slow. Virtual time does not pass while a goroutine waits for a mutex, and Pebble holds one
 // during some fsyncs. A failed fsync of the store never returns, so canFail is false where Pebble would keep the mutex
-// of its commits: for its log, and for the directory in which it begins a new log.
+// of its commits: for its log, and for the directory in which it begins a new log. For the same reason an fsync fails
+// only after failureDelay, if it can wait: a commit that runs beside it may begin a new log, and has to end first.
 func (d *Disk) sync(i *inode, canWait, canFail bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -224,14 +228,8 @@ func (d *Disk) sync(i *inode, canWait, canFail bool) error {
 	for _, r := range spans {
 		r.syncing = true
 	}
-	var ready time.Time
-	if slow := int64(d.fault.Slow); slow > 0 && canWait {
-		wait := time.Duration(slow/2 + d.rng.Int64N(slow)/2)
-		ready = time.Now().Add(wait)
-		time.AfterFunc(wait, d.changed.Broadcast)
-	}
-	for canWait && (d.fault.Hang || time.Now().Before(ready)) {
-		d.changed.Wait()
+	if canWait {
+		d.waitForSync()
 	}
 	if d.fault.Fail && canFail {
 		d.everFailed = true
@@ -246,6 +244,24 @@ func (d *Disk) sync(i *inode, canWait, canFail bool) error {
 	}
 	i.dirty = slices.DeleteFunc(i.dirty, func(r *span) bool { return slices.Contains(spans, r) })
 	return nil
+}
+
+// waitForSync waits as long as an fsync takes with the present fault. The caller holds mu.
+func (d *Disk) waitForSync() {
+	var wait time.Duration
+	if slow := int64(d.fault.Slow); slow > 0 {
+		wait = time.Duration(slow/2 + d.rng.Int64N(slow)/2)
+	}
+	if d.fault.Fail {
+		wait += failureDelay
+	}
+	ready := time.Now().Add(wait)
+	if wait > 0 {
+		time.AfterFunc(wait, d.changed.Broadcast)
+	}
+	for d.fault.Hang || time.Now().Before(ready) {
+		d.changed.Wait()
+	}
 }
 
 func notFound(op, name string) error { return &fs.PathError{Op: op, Path: name, Err: os.ErrNotExist} }
