@@ -61,8 +61,9 @@ func TestSimulation(t *testing.T) {
 					t.Log(text)
 					continue
 				}
+				shortened := r.shortened(t.Context(), failed)
 				// The last line is for readers of a log that is cut: the rest can have thousands of lines.
-				t.Errorf("%s\nrepeat it: %v\n%s\nseed %d failed: %s", text, r, r.shortened(t.Context(), failed), seed, failed)
+				t.Errorf("%s\nrepeat it: %v\n%s\nseed %d failed: %s", text, r, shortened, seed, failed)
 			}
 		})
 	}
