@@ -98,7 +98,8 @@ func importHistory(cmd *cobra.Command, dataDir string, history io.Reader, asJSON
 		return output.Result(cmd, asJSON, res, "imported %d blocks: this node has all blocks and receipts\n",
 			res.Blocks)
 	case res.Blocks == 0:
-		return fmt.Errorf("nothing in the input leads to block %d: another prefix may have the older blocks", res.From)
+		return fmt.Errorf("nothing in the input leads to block %d, the lowest of this node: another prefix may have "+
+			"the older blocks; after a restore, import on the machine that `restore` has named", res.From)
 	}
 	return output.Result(cmd, asJSON, res, "imported %d blocks: this node still lacks those below %d, which an older "+
 		"prefix may have\n", res.Blocks, res.From)
