@@ -85,14 +85,14 @@ func (w *World) admin(ctx context.Context, node int, args ...string) error {
 }
 
 // retry repeats an operator's command on the leader until it succeeds. Other faults can make it fail at first.
-func (w *World) retry(ctx context.Context, limit time.Duration, args ...string) error {
+func (w *World) retry(ctx context.Context, command func(leader int) error) error {
 	last := errors.New("the cluster has no leader")
-	err := w.until(ctx, limit, func() bool {
+	err := w.until(ctx, operatorTimeout, func() bool {
 		n := w.Watcher.Leader()
 		if n == nil {
 			return false
 		}
-		if last = w.admin(ctx, n.Index, args...); last != nil {
+		if last = command(n.Index); last != nil {
 			wait(ctx, 300*time.Millisecond)
 		}
 		return last == nil
@@ -125,7 +125,8 @@ func leave(leader bool) injector {
 		detail := describeCommand(id+" leaves the voters", rejected)
 		heal := func(ctx context.Context) error {
 			defer w.release(i)
-			if err := w.retry(ctx, operatorTimeout, "member", "promote", "--id", id); err != nil {
+			promote := func(leader int) error { return w.admin(ctx, leader, "member", "promote", "--id", id) }
+			if err := w.retry(ctx, promote); err != nil {
 				w.reportViolation("I14: %s cannot be promoted again: %v", id, err)
 			}
 			return nil
@@ -162,8 +163,14 @@ func remove(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 			return err
 		}
 		self, _ := files.Self()
-		if err := w.retry(ctx, operatorTimeout, "member", "add", "--id", n.ID, "--key", self.PublicKey, "--addr",
-			files.Raftify.Gossip()); err != nil {
+		add := func(leader int) error {
+			if leader == i { // the removal had no effect, and a leader refuses to add itself
+				return nil
+			}
+			return w.admin(ctx, leader, "member", "add", "--id", n.ID, "--key", self.PublicKey,
+				"--addr", files.Raftify.Gossip())
+		}
+		if err := w.retry(ctx, add); err != nil {
 			w.reportViolation("I14: %s cannot be added again: %v", n.ID, err)
 		}
 		if rejected != nil {

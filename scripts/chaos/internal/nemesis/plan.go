@@ -141,7 +141,8 @@ func (r *runner) injectNext(ctx context.Context, k Kind) bool {
 		hold -= alone
 	}
 	wait(ctx, hold)
-	firstEndsFirst := r.rng.IntN(2) == 0 && !first.HealLast
+	secondEndsLast := second != nil && second.HealLast
+	firstEndsFirst := (r.rng.IntN(2) == 0 || secondEndsLast) && !first.HealLast
 	if !firstEndsFirst {
 		r.heal(ctx, second, secondRecord)
 	}
@@ -234,6 +235,8 @@ func (w *World) voters() int {
 // WaitHealthy waits until all nodes are voters, answer and have nearly the same height, payments are acknowledged, and
 // the chain runs the last proposed version of the application. It starts nodes that do not run.
 func (w *World) WaitHealthy(ctx context.Context, limit time.Duration) error {
+	// An earlier status may be that of a process which was killed since, and whose successor has an empty disk.
+	began := time.Now()
 	acks := w.Load.Acks()
 	w.mu.Lock()
 	wanted := w.version
@@ -259,7 +262,8 @@ func (w *World) WaitHealthy(ctx context.Context, limit time.Duration) error {
 				why = fmt.Sprintf("%s: the chain runs version %s, and %s is proposed", w.name(i), v, wanted)
 				return false
 			}
-			if !s.Up || time.Since(s.At) > time.Second || s.Leader == "" || s.Height+100 < top {
+			fresh := s.At.After(began) && time.Since(s.At) <= time.Second
+			if !s.Up || !fresh || s.Leader == "" || s.Height+100 < top {
 				why = fmt.Sprintf("%s: answers: %v, leader: %q, height: %d of %d", w.name(i), s.Up, s.Leader, s.Height,
 					top)
 				return false
