@@ -50,7 +50,7 @@ func diskFault(leader, mustExit bool, fault string) injector {
 			w.release(i)
 			return nil, err
 		}
-		return &Active{Targets: []string{n.ID}, Detail: n.ID + ": " + text, Heal: func(ctx context.Context) error {
+		heal := func(ctx context.Context) error {
 			defer w.release(i)
 			if mustExit {
 				if err := w.until(ctx, exitTimeout, func() bool { return !n.Running() }); err != nil {
@@ -60,7 +60,12 @@ func diskFault(leader, mustExit bool, fault string) injector {
 			err := n.InjectDiskFault("")
 			w.awaitDiskExit(ctx, n)
 			return errors.Join(err, w.start(i))
-		}}, nil
+		}
+		a := &Active{Targets: []string{n.ID}, Detail: n.ID + ": " + text, Heal: heal}
+		if mustExit {
+			a.order = healAfterExit
+		}
+		return a, nil
 	}
 }
 

@@ -18,17 +18,27 @@ const (
 	Members Class = "members"
 )
 
+// healOrder decides which of two faults is healed first: the one with the lower value. Chance decides between equal
+// ones.
+type healOrder int
+
+const (
+	healAnyTime   healOrder = iota
+	healAfterExit           // Heal waits until a node exits, which it does only if it gets a block to write
+	healByCommand           // Heal gives an operator's command, which needs a working cluster
+)
+
 // Active is a fault that is in effect.
 type Active struct {
 	Targets []string
 	Detail  string
-	// HealLast is set if a fault that was injected at the same time must be healed first.
-	HealLast bool
 	// Rejected is set if the cluster rejected the operator's command, or if its outcome is unknown. Heal undoes the
 	// command anyway. The fault does not count as injected.
 	Rejected bool
 	// Heal ends the fault. It is called once.
 	Heal func(ctx context.Context) error
+
+	order healOrder
 }
 
 // Kind is one kind of fault.

@@ -66,11 +66,12 @@ func upgrade(ctx context.Context, w *World, _ *rand.Rand) (*Active, error) {
 		return nil, ErrNoVictim
 	}
 	rejected := w.admin(ctx, lead, "upgrade", "propose", "--to", to)
-	if rejected == nil {
-		w.mu.Lock()
-		w.version = to
-		w.mu.Unlock()
+	w.mu.Lock()
+	w.version = to
+	if rejected != nil {
+		w.version = "" // if the outcome is unknown, the chain may switch or not
 	}
+	w.mu.Unlock()
 	return &Active{
 		Targets: []string{w.name(lead)}, Detail: describeCommand("version "+to+" is proposed", rejected),
 		Rejected: rejected != nil,
@@ -131,8 +132,9 @@ func leave(leader bool) injector {
 			}
 			return nil
 		}
-		return &Active{Targets: []string{id}, Detail: detail, HealLast: true, Rejected: rejected != nil, Heal: heal},
-			nil
+		return &Active{
+			Targets: []string{id}, Detail: detail, Rejected: rejected != nil, Heal: heal, order: healByCommand,
+		}, nil
 	}
 }
 
@@ -164,7 +166,7 @@ func remove(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 		}
 		self, _ := files.Self()
 		add := func(leader int) error {
-			if leader == i { // the removal had no effect, and a leader refuses to add itself
+			if rejected != nil && leader == i { // the removal had no effect, and a leader refuses to add itself
 				return nil
 			}
 			return w.admin(ctx, leader, "member", "add", "--id", n.ID, "--key", self.PublicKey,
@@ -178,5 +180,7 @@ func remove(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 		}
 		return w.start(i)
 	}
-	return &Active{Targets: []string{n.ID}, Detail: detail, HealLast: true, Rejected: rejected != nil, Heal: heal}, nil
+	return &Active{
+		Targets: []string{n.ID}, Detail: detail, Rejected: rejected != nil, Heal: heal, order: healByCommand,
+	}, nil
 }

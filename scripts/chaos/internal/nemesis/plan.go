@@ -141,8 +141,10 @@ func (r *runner) injectNext(ctx context.Context, k Kind) bool {
 		hold -= alone
 	}
 	wait(ctx, hold)
-	secondEndsLast := second != nil && second.HealLast
-	firstEndsFirst := (r.rng.IntN(2) == 0 || secondEndsLast) && !first.HealLast
+	firstEndsFirst := r.rng.IntN(2) == 0
+	if second != nil && first.order != second.order {
+		firstEndsFirst = first.order < second.order
+	}
 	if !firstEndsFirst {
 		r.heal(ctx, second, secondRecord)
 	}
