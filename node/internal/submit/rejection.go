@@ -61,7 +61,7 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 		t.finish(p, receipt, nil)
 	case overtook && p.mayRepeat(t.cfg.Pool.Uptime()):
 		t.discardRejection(p) // not resubmit: the leader would reject an immediate attempt again
-	case hash == r.DecidedOn.Hash && r.Err.Kind == chain.BadNonce && base > p.unusedAt+1:
+	case hash == r.DecidedOn.Hash && p.nonceWasUsed(r) && base > p.unusedAt+1:
 		// The transaction itself may have used the nonce, in a block that is not here. Other members are asked, once.
 		delete(t.rejected, r.Hash)
 		t.wg.Go(func() { t.askReceipt(p, r) })
@@ -71,6 +71,11 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 	default:
 		t.finish(p, api.Receipt{}, ClientError(&r.Err))
 	}
+}
+
+// nonceWasUsed reports whether r rejects p for a nonce that is too low.
+func (p *pending) nonceWasUsed(r *peerapi.Rejection) bool {
+	return r.Err.Kind == chain.BadNonce && p.tx.Nonce() < r.Err.ExpectedNonce
 }
 
 // accountNonce is a nonce of an account.
@@ -149,7 +154,7 @@ func (t *Tracker) askReceipt(p *pending, r *peerapi.Rejection) {
 		waiting := t.pending[r.Hash] == p && p.rejection == r
 		switch {
 		case !waiting || !decided:
-		case gone && p.tx.Nonce() < r.Err.ExpectedNonce:
+		case gone:
 			t.finish(p, api.Receipt{}, err)
 		case included:
 			t.finish(p, receipt, nil)

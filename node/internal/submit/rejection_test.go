@@ -222,6 +222,24 @@ func TestRejectedNonceWithoutOldReceipts(t *testing.T) {
 	}
 }
 
+// A nonce that is too high was not used by the transaction itself, so its rejection waits for no other member.
+func TestTooHighNonceNeedsNoOldReceipts(t *testing.T) {
+	b := newBench(t)
+	b.receipts = func(block.Hash) (api.Receipt, bool, error) {
+		t.Error("other members are asked")
+		return api.Receipt{}, false, nil
+	}
+	b.lead("node1", 1)
+	p := b.submit(0, 5)
+	b.finalize(b.raw(1, 0))
+	b.finalize(b.raw(1, 1))
+	r := b.rejection(p)
+	r.Err = chain.TxError{Kind: chain.BadNonce, ExpectedNonce: 4}
+	b.base = 2
+	b.ReceiveRejection(r)
+	b.want(p, api.CodeBadNonce)
+}
+
 // executeOldVersion returns a transaction of block 1 whose messages the present program does not know.
 func executeOldVersion(b *bench) *block.Tx {
 	old := block.SignTx(b.keys[1], bytes.ReplaceAll(b.raw(1, 0).Payload, []byte("transfer"), []byte("pay")))
