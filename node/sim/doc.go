@@ -50,7 +50,8 @@
 //
 //   - `make sim` builds the nodes with a changed Go runtime (scripts/virtual), so that a seed takes the same course
 //     each time. With the ordinary runtime the seed determines the faults, but not the order of goroutines, and a
-//     failure may need several attempts to repeat. The same holds for runs that restore a backup, with either runtime.
+//     failure may need several attempts to repeat. Some seeds vary with either runtime, for example those that
+//     restore a backup. The cause is not known; the real file of the index is a suspect.
 //   - Computing takes no virtual time, so nothing here tests speed.
 //   - The database's log and the fsyncs of directories are never slow and never fail: with the ordinary runtime,
 //     virtual time stops while a goroutine waits for a mutex.

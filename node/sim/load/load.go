@@ -362,6 +362,7 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 		copyReceipt = make(chan client.Receipt, 1)
 		go l.submitCopy(ctx, op.Account, tx, copyReceipt)
 	}
+	earlyIsOpen := op.Resent != 0
 	for {
 		op.Tries++
 		try, cancel := context.WithTimeout(ctx, retryEvery)
@@ -382,6 +383,8 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 			}
 			return true
 		case errors.Is(err, client.ErrUnknownOutcome), errors.Is(err, client.ErrUnavailable):
+		case earlyIsOpen && client.IsCode(err, api.CodeBadNonce):
+			earlyIsOpen = false // one node may still have had the early payment, and its rejection (PROTOCOL T3)
 		case l.expired(err): // the nonce is used, and the position stays unknown
 			op.Return = l.now()
 			l.record(*op)
