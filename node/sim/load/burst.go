@@ -114,7 +114,8 @@ func (b *burstAccount) pay(op *Op, node, noteBytes int) {
 		if l.expired(err) {
 			return
 		}
-		if answer, ok := errors.AsType[*client.APIError](err); ok && answer.Code != api.CodeBadNonce {
+		// The error of a timeout also wraps the last answer, such as no_leader. That is no rejection.
+		if answer, ok := errors.AsType[*client.APIError](err); ok && !timedOut(err) && answer.Code != api.CodeBadNonce {
 			l.reportViolation("I16: payment %s of a burst is rejected: %v", op.Hash, err)
 			return
 		}

@@ -382,8 +382,8 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 				}
 			}
 			return true
-		case errors.Is(err, client.ErrUnknownOutcome), errors.Is(err, client.ErrUnavailable):
-		case earlyIsOpen && client.IsCode(err, api.CodeBadNonce):
+		case timedOut(err):
+		case earlyIsOpen && tooHigh(err, op.Nonce):
 			earlyIsOpen = false // one node may still have had the early payment, and its rejection (PROTOCOL T3)
 		case l.expired(err): // the nonce is used, and the position stays unknown
 			op.Return = l.now()
@@ -414,6 +414,17 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 			return false
 		}
 	}
+}
+
+// timedOut reports whether a call has ended without a final answer.
+func timedOut(err error) bool {
+	return errors.Is(err, client.ErrUnknownOutcome) || errors.Is(err, client.ErrUnavailable)
+}
+
+// tooHigh reports whether err rejects a nonce because an earlier one is missing.
+func tooHigh(err error, nonce uint64) bool {
+	answer, ok := errors.AsType[*client.APIError](err)
+	return ok && answer.ExpectedNonce != nil && *answer.ExpectedNonce < nonce
 }
 
 // payEarly submits a payment to one node although its nonce is one too high. The node should reject it. Then the
