@@ -76,7 +76,7 @@ func TestReadmeFigures(t *testing.T) {
 			// PERFORMANCE.md has the worst wait in brackets after each median.
 			measured("(" + strings.ReplaceAll(regexp.QuoteMeta(row[1]), " ms", ` ms \(\S+\)`) + ")")
 		}
-		mustHaveFigures(t, document, "the load during the faults", measured(`and\s(\d+)\sfor\sfive`)...)
+		mustHaveFigures(t, document, "the load during the faults", measured(`(\d+)\sto\s(\d+)\swrites`)...)
 	}
 	mustHaveFigures(t, readme, "the election timeout", measured(`timeout\sof\s(\d+)\sms`)...)
 	mustHaveFigures(t, readme, "the throughput beside CometBFT",
