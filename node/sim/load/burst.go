@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
@@ -115,7 +114,7 @@ func (b *burstAccount) pay(op *Op, node, noteBytes int) {
 			return
 		}
 		// The error of a timeout also wraps the last answer, such as no_leader. That is no rejection.
-		if answer, ok := errors.AsType[*client.APIError](err); ok && !timedOut(err) && answer.Code != api.CodeBadNonce {
+		if _, ok := errors.AsType[*client.APIError](err); ok && !timedOut(err) && !tooHigh(err, op.Nonce) {
 			l.reportViolation("I16: payment %s of a burst is rejected: %v", op.Hash, err)
 			return
 		}
