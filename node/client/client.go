@@ -24,7 +24,8 @@ var (
 	// proposed.
 	ErrUnavailable = errors.New("no node accepted the request")
 	// ErrUnknownOutcome is returned when ctx ended before a final answer, but a node may have accepted the transaction.
-	// It may or may not become final. Submit the same transaction again to get the result.
+	// It may or may not become final. Submit the same transaction again to get the result. It is also returned when,
+	// after such an attempt, a node refuses the request without a look at the transaction, as with bad_token.
 	ErrUnknownOutcome = errors.New("the outcome of the transaction is unknown: submit the same transaction again")
 	// ErrEarlierAttempt is joined to an [*APIError] (rejected, bad_nonce, bad_signature, malformed or wrong_chain) when
 	// another node, which did not answer, may still have the transaction. That copy could still be executed, until its

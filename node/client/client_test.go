@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -179,6 +180,53 @@ func TestSubmitEarlierAttempt(t *testing.T) {
 				t.Errorf("%s, then %s: %v", name, code, err)
 			}
 		}
+	}
+}
+
+// A node with a wrong configuration refuses the request, while the first node may still execute the transaction.
+func TestRefusedRequestDecidesNothing(t *testing.T) {
+	codes := []api.Code{api.CodeBadToken, api.CodeWrongHost, api.CodeNotFound, "of_a_later_release"}
+	for name, submit := range submitters {
+		for _, code := range codes {
+			synctest.Test(t, func(t *testing.T) {
+				c, nodes := warmClient(t)
+				refuses := reply{ms, refuse(400, code)}
+				nodes.become(reply{after: silent}, refuses, refuses)
+				err := submit(t.Context(), c, numbered(1)[0])
+				if !errors.Is(err, client.ErrUnknownOutcome) || !client.IsCode(err, code) {
+					t.Errorf("%s, %s after a silent node: %v", name, code, err)
+				}
+
+				nodes.become(refuses, refuses, refuses)
+				err = submit(t.Context(), c, numbered(1)[0])
+				if errors.Is(err, client.ErrUnknownOutcome) || !client.IsCode(err, code) {
+					t.Errorf("%s, %s at once: %v", name, code, err)
+				}
+			})
+		}
+	}
+}
+
+// One node with a wrong configuration keeps the client neither from a slow node's receipt nor from the other nodes.
+func TestOneNodeRefusesRequests(t *testing.T) {
+	refuses, good := reply{ms, refuse(421, api.CodeWrongHost)}, reply{ms, accept}
+	for name, submit := range submitters {
+		synctest.Test(t, func(t *testing.T) {
+			c, nodes := warmClient(t)
+			tx := numbered(1)[0]
+			nodes.become(reply{time.Second, accept}, refuses, good)
+			if err := submit(t.Context(), c, tx); err != nil {
+				t.Errorf("%s with a slow node: %v", name, err)
+			}
+
+			nodes.become(reply{after: silent}, refuses, good)
+			if err := submit(t.Context(), c, tx); !errors.Is(err, client.ErrUnknownOutcome) {
+				t.Errorf("%s with a silent node: %v", name, err)
+			}
+			if err := submit(t.Context(), c, tx); err != nil {
+				t.Errorf("%s again: %v", name, err)
+			}
+		})
 	}
 }
 

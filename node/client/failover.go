@@ -201,7 +201,11 @@ func (c *call[T]) conclude(first result[T], endAttempts func()) (T, error) {
 			best = got
 		}
 	}
-	c.client.next.Store(uint64(best.target.index))
+	next := best.target.index
+	if c.kind.writes() && refusesRequest(best.err) {
+		next = (next + 1) % len(c.client.urls) // only another node can tell the outcome
+	}
+	c.client.next.Store(uint64(next))
 	if best.err != nil {
 		return best.value, markEarlierAttempt(best.err, c.maybeProposed)
 	}
@@ -210,7 +214,7 @@ func (c *call[T]) conclude(first result[T], endAttempts func()) (T, error) {
 
 // patienceAfter returns how long the open attempts may still take, now that one node has refused.
 func (c *call[T]) patienceAfter(refusal result[T]) time.Duration {
-	if c.kind == historyRead || RefusesToken(refusal.err) {
+	if c.kind == historyRead || RefusesToken(refusal.err) || (c.kind.writes() && refusesRequest(refusal.err)) {
 		// Such a refusal may be peculiar to its node, and is quick. The node that has the answer may need much longer.
 		return hedge.Longest
 	}
@@ -224,23 +228,35 @@ func (c *call[T]) patienceAfter(refusal result[T]) time.Duration {
 	return laterBy + c.hedge
 }
 
-// markEarlierAttempt joins ErrEarlierAttempt to a rejection that depends on the state or on the node's program, if
-// another node may still have the transaction. A transaction that is malformed for one version of the application may
-// be valid for the next version. A refusal of the token says nothing about the other attempt, whose outcome stays
-// unknown.
+// markEarlierAttempt adds to a refusal what it means if another node may still have the transaction.
 func markEarlierAttempt(err error, elsewhere bool) error {
-	if !elsewhere {
+	switch {
+	case !elsewhere || errors.Is(err, ErrUnknownOutcome):
+		return err
+	case rejectsCopy(err):
+		return fmt.Errorf("%w; %w", err, ErrEarlierAttempt)
+	case refusesRequest(err):
+		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+	default:
 		return err
 	}
-	if RefusesToken(err) && !errors.Is(err, ErrUnknownOutcome) {
-		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
-	}
-	if IsCode(err, api.CodeRejected) || IsCode(err, api.CodeBadNonce) || IsCode(err, api.CodeMalformed) ||
+}
+
+// rejectsCopy reports whether err is a rejection that depends on the state or on the node, so that another copy of the
+// transaction may succeed.
+func rejectsCopy(err error) bool {
+	return IsCode(err, api.CodeRejected) || IsCode(err, api.CodeBadNonce) ||
+		IsCode(err, api.CodeMalformed) || // it may be valid for the next version of the application
 		IsCode(err, api.CodeBadSignature) || // the keys of an account can change
-		IsCode(err, api.CodeWrongChain) { // one of the addresses may belong to another cluster
-		return fmt.Errorf("%w; %w", err, ErrEarlierAttempt)
-	}
-	return err
+		IsCode(err, api.CodeWrongChain) // one of the addresses may belong to another cluster
+}
+
+// refusesRequest reports whether err is a final answer that a node gave without a look at the transaction, for example
+// for the token or the host name. That says nothing about another attempt. A code that this client does not know counts
+// as such an answer. too_large does not, because all nodes are taken to have the same limit.
+func refusesRequest(err error) bool {
+	return err != nil && classify(err) == final &&
+		!rejectsCopy(err) && !IsCode(err, api.CodeTooLarge) && !IsCode(err, api.CodeReceiptGone)
 }
 
 // timeoutError returns the error for a request that had no final answer when ctx ended. last is the error of the last

@@ -296,7 +296,7 @@ func TestSenderReportsEarlierAttempt(t *testing.T) {
 	rejected("the same payment with the next nonce", err, false)
 }
 
-// A node that refuses the token knows nothing of an earlier attempt, which may have been executed.
+// A node that refuses the token or the host name knows nothing of an earlier attempt, which may have been executed.
 func TestRefusedTokenDecidesNothing(t *testing.T) {
 	l, s, _ := newSender(t, nil)
 	if _, err := s.Transfer(l.doubt(t, true), pay("1")); !errors.Is(err, client.ErrUnknownOutcome) {
@@ -305,6 +305,10 @@ func TestRefusedTokenDecidesNothing(t *testing.T) {
 	l.set(func() { l.mute = refuse(401, api.CodeBadToken) })
 	if _, err := s.Resolve(t.Context()); !errors.Is(err, client.ErrUnknownOutcome) || !client.RefusesToken(err) {
 		t.Errorf("with a revoked token: %v", err)
+	}
+	l.set(func() { l.mute = refuse(421, api.CodeWrongHost) })
+	if _, err := s.Resolve(t.Context()); !errors.Is(err, client.ErrUnknownOutcome) {
+		t.Errorf("with a wrong host name: %v", err)
 	}
 	l.set(func() { l.mute = nil })
 	if receipt, err := s.Resolve(t.Context()); err != nil || receipt.Height != 1 || l.count() != 1 {

@@ -19,7 +19,10 @@ const maxListBytes = block.MaxPayloadBytes
 
 // Submit sends tx until it is final or rejected. It returns the receipt or an [*APIError]: malformed, wrong_chain,
 // bad_signature, bad_nonce, too_large or rejected. [ErrEarlierAttempt] may be joined to a rejection. If ctx ends first,
-// Submit returns [ErrUnavailable] or [ErrUnknownOutcome]. It returns [ErrBadMessage] for a payload that is not UTF-8.
+// Submit returns [ErrUnavailable] or [ErrUnknownOutcome]. The latter also comes when one node has not answered and
+// another one refuses the request, as with bad_token. Test for these two first: they wrap the last answer, which is no
+// rejection then. Submit returns [ErrBadMessage] for a payload that is not UTF-8.
+//
 // The same transaction may be submitted again at any time, and always has the same receipt. When the nodes have
 // removed that receipt the code is receipt_gone. It is no rejection: the transaction may have been executed.
 //

@@ -70,8 +70,18 @@ export async function verifying<T>(node: string, checks: () => T | Promise<T>): 
 export const hasCode = (e: unknown, ...codes: string[]): e is ApiError =>
   e instanceof ApiError && codes.includes(e.code);
 
-/** Reports whether a node has refused the token. That says nothing about an earlier attempt of a transaction. */
 export const refusesToken = (e: unknown): boolean => hasCode(e, 'bad_token', 'missing_scope');
+
+/** These refusals depend on the state or on the node, so another copy of the transaction may succeed. */
+export const rejectsCopy = (e: unknown): boolean =>
+  hasCode(e, 'rejected', 'bad_nonce', 'malformed', 'bad_signature', 'wrong_chain');
+
+/**
+ * Reports whether a node has refused the request without a look at the transaction, for example for the token or the
+ * host name. That says nothing about an earlier attempt.
+ */
+export const refusesRequest = (e: unknown): boolean =>
+  e instanceof ApiError && !rejectsCopy(e) && !hasCode(e, 'too_large', 'receipt_gone');
 
 /** Returns what the failure of one attempt means. "final" is an answer about the request itself. */
 export function outcomeOf(e: unknown): 'final' | 'no_effect' | 'unknown' {

@@ -7,7 +7,9 @@ import {
   check,
   hasCode,
   outcomeOf,
+  refusesRequest,
   refusesToken,
+  rejectsCopy,
 } from './errors.js';
 import { Estimator, longestMs } from './hedge.js';
 import { type Frame, child, frames, pause, request, textOf, within } from './http.js';
@@ -223,11 +225,11 @@ export class Nodes {
     // A nonce that is too high is refused only after 2 s. That is no measure of the cluster's speed.
     if (!hasCode(refusal, 'bad_nonce')) this.#latenciesOf(q).observe(Math.max(...agreed.map((t) => t.tookMs)));
     if (refusal) {
+      // Only another node can tell the outcome.
+      if (q.transaction && refusesRequest(refusal)) this.#preferAnswering([...others, ...agreed]);
       const elsewhere = !!q.transaction && targets.some((t) => mayHaveTransaction(t) || t.answer?.value);
-      if (elsewhere && refusesToken(refusal)) throw new UnknownOutcomeError(q.transaction!, refusal);
-      // These refusals depend on the state or on the node, so another copy may succeed.
-      refusal.earlierAttempt =
-        elsewhere && hasCode(refusal, 'rejected', 'bad_nonce', 'malformed', 'bad_signature', 'wrong_chain');
+      if (elsewhere && refusesRequest(refusal)) throw new UnknownOutcomeError(q.transaction!, refusal);
+      refusal.earlierAttempt = elsewhere && rejectsCopy(refusal);
       throw refusal;
     }
     const values = agreed.map((t) => t.answer!.value!);
@@ -252,6 +254,7 @@ function refusalWaitsUntil<T>(q: Question<T>, refusing: Target<T>[], targets: Ta
   if (running.length === 0) return -Infinity;
   const sentAt = Math.max(...[...running, ...refusing].map((t) => t.sentAt));
   // Such a refusal may be peculiar to its node, and is quick. The node that has the answer may need much longer.
-  if (q.history || refusesToken(refusing[0].answer!.refusal)) return sentAt + longestMs;
+  const { refusal } = refusing[0].answer!;
+  if (q.history || refusesToken(refusal) || (q.transaction && refusesRequest(refusal))) return sentAt + longestMs;
   return sentAt + Math.max(...refusing.map((t) => t.tookMs)) + hedgeMs;
 }

@@ -1,6 +1,6 @@
 import { accountOf } from './accounts.js';
 import type { Client } from './client.js';
-import { ApiError, UnavailableError, UnknownOutcomeError, hasCode, refusesToken } from './errors.js';
+import { ApiError, UnavailableError, UnknownOutcomeError, hasCode, refusesRequest } from './errors.js';
 import { pause } from './http.js';
 import { parse } from './json.js';
 import type { Signer } from './keys.js';
@@ -145,7 +145,7 @@ export class Sender<A extends Application> {
       this.#unanswered.clear();
       return receipt;
     } catch (cause) {
-      const undecided = cause instanceof UnavailableError || refusesToken(cause);
+      const undecided = cause instanceof UnavailableError || refusesRequest(cause);
       const e = repeated && undecided ? new UnknownOutcomeError(tx, cause) : cause;
       if (e instanceof UnknownOutcomeError) this.pending = tx;
       if (e instanceof ApiError) {

@@ -104,6 +104,19 @@ test('a refusal waits for the other attempts, and reports those that stay open',
     await assert.rejects(user.submit(), { code: 'bad_nonce', earlierAttempt: true });
   }));
 
+test('a refusal of the request says nothing about an attempt that stays open', (t) =>
+  inVirtualTime(t, async () => {
+    const user = new User();
+    user.nodes = new Nodes({ nodes: urls, witnesses: 1 });
+    await user.warmUp();
+    const [dead, wrong] = user.nodes.order;
+    const refuse = () => Promise.reject(new ApiError(421, 'wrong_host', 'not in api.hosts'));
+    const healthy = user.answer;
+    user.answer = (node) => (node === dead ? never : node === wrong ? refuse() : healthy(node));
+    await assert.rejects(user.submit(), { name: 'UnknownOutcomeError' });
+    await user.submit();
+  }));
+
 test('a stream goes on within 3 s after two silent nodes', (t) =>
   inVirtualTime(t, async () => {
     const entry = (height) =>

@@ -19,6 +19,8 @@ test('no later error of a transaction hides an attempt without an answer', async
   await assert.rejects(sender.resolve(), UnknownOutcomeError);
   failure = () => new ApiError(401, 'bad_token', 'revoked');
   await assert.rejects(sender.resolve(), UnknownOutcomeError);
+  failure = () => new ApiError(421, 'wrong_host', 'not in api.hosts');
+  await assert.rejects(sender.resolve(), UnknownOutcomeError);
   failure = () => new ApiError(422, 'rejected', 'insufficient funds');
   await assert.rejects(sender.resolve(), { code: 'rejected', earlierAttempt: true });
   await assert.rejects(pay('2'), { code: 'rejected', earlierAttempt: false });

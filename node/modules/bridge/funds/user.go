@@ -119,7 +119,7 @@ func (u *User) withdraw(ctx context.Context, amount uint64) error {
 // send sends a message, and finds out about an unknown outcome.
 func (u *User) send(ctx context.Context, message json.RawMessage) error {
 	_, err := u.sender.Send(ctx, message)
-	for errors.Is(err, client.ErrUnknownOutcome) && ctx.Err() == nil {
+	for errors.Is(err, client.ErrUnknownOutcome) && wait.Sleep(ctx, u.cfg.Poll) {
 		_, err = u.sender.Resolve(ctx)
 	}
 	if client.IsCode(err, api.CodeReceiptGone) {
