@@ -107,7 +107,7 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 		"usr/share/doc/shop/CONFIG.md":               "SHOP_API_LISTEN",
 		"DEBIAN/control":                             "Package: shop",
 		"DEBIAN/postinst":                            "/usr/lib/sysusers.d/shop.conf",
-		"usr/lib/systemd/system/shop-backup.service": "ExecStart=/usr/bin/shop backup --config /etc/shop/config.json",
+		"usr/lib/systemd/system/shop-backup.service": "/usr/bin/shop backup --scheduled --config /etc/shop/config.json",
 		"usr/lib/systemd/system/shop-backup.timer":   "Description=shop backup",
 		"DEBIAN/prerm":                               "systemctl stop shop.service",
 		"DEBIAN/postrm":                              "/var/lib/shop",
