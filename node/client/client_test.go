@@ -207,7 +207,7 @@ func TestRefusedRequestDecidesNothing(t *testing.T) {
 	}
 }
 
-// One node with a wrong configuration keeps the client neither from a slow node's receipt nor from the other nodes.
+// One node with a wrong configuration keeps the client neither from a slow node's answer nor from the other nodes.
 func TestOneNodeRefusesRequests(t *testing.T) {
 	refuses, good := reply{ms, refuse(421, api.CodeWrongHost)}, reply{ms, accept}
 	for name, submit := range submitters {
@@ -217,6 +217,11 @@ func TestOneNodeRefusesRequests(t *testing.T) {
 			nodes.become(reply{time.Second, accept}, refuses, good)
 			if err := submit(t.Context(), c, tx); err != nil {
 				t.Errorf("%s with a slow node: %v", name, err)
+			}
+
+			nodes.become(reply{time.Second, refuse(410, api.CodeReceiptGone)}, refuses, good)
+			if err := submit(t.Context(), c, tx); !client.IsCode(err, api.CodeReceiptGone) {
+				t.Errorf("%s with a slow node that refuses the transaction: %v", name, err)
 			}
 
 			nodes.become(reply{after: silent}, refuses, good)

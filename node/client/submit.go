@@ -159,14 +159,14 @@ func (l *listCall) attempt(ctx context.Context, base string) (struct{}, error) {
 	return struct{}{}, refusal
 }
 
-// record records the outcome of one attempt. A receipt replaces the refusal of another node, and nothing else replaces
-// a final outcome.
+// record records the outcome of one attempt. A receipt replaces the refusal of another node, and any final answer
+// replaces a refusal that was not about the transaction. Nothing else replaces a final outcome.
 func (s *submission) record(got Outcome) {
 	class := classify(got.Err)
 	if class == unknown {
 		s.maybeProposed = true
 	}
-	if !s.final || got.Err == nil {
+	if !s.final || got.Err == nil || (class == final && refusesRequest(s.outcome.Err)) {
 		s.outcome = got
 		s.final = class == final
 	}
