@@ -95,6 +95,7 @@ func checkPackage(t *testing.T, deb, name, arch string) {
 
 // The package of another program has that program's name in all files.
 func TestPackageOfAnotherProgram(t *testing.T) {
+	const backupStart = "ExecStart=/usr/bin/shop backup --scheduled --config /etc/shop/config.json"
 	requireTools(t, "dpkg-deb")
 	dir := t.TempDir()
 	output(t, "dpkg-deb", "--raw-extract",
@@ -107,7 +108,7 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 		"usr/share/doc/shop/CONFIG.md":               "SHOP_API_LISTEN",
 		"DEBIAN/control":                             "Package: shop",
 		"DEBIAN/postinst":                            "/usr/lib/sysusers.d/shop.conf",
-		"usr/lib/systemd/system/shop-backup.service": "/usr/bin/shop backup --scheduled --config /etc/shop/config.json",
+		"usr/lib/systemd/system/shop-backup.service": backupStart,
 		"usr/lib/systemd/system/shop-backup.timer":   "Description=shop backup",
 		"DEBIAN/prerm":                               "systemctl stop shop.service",
 		"DEBIAN/postrm":                              "/var/lib/shop",
