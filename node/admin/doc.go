@@ -3,11 +3,9 @@
 //
 // [Listen] is the node's end of the socket, and [Call] that of a command.
 //
-// The packages below this directory have the other parts that commands use. Four of them also run inside a node:
-// archive writes and reads exports, recovery starts a cluster that has lost its majority, health judges a cluster, and
-// history lists its events. The others work from the config file of a node: operator inspects and changes a cluster,
-// backup saves and finds its chain, datadir verifies, exports and imports a data directory, doctor tests machines and
-// network, host checks the rights of the service, and reload applies a changed config.
+// The packages below this directory implement the node's side of the administrative commands: archive writes and reads
+// exports, backup saves and finds a chain, recovery restarts a cluster that has lost its majority, health diagnoses a
+// cluster, and history records its events. The procedures that only the command line uses are in cmd/cli/internal.
 //
 // These packages serve baton's own commands. They may change with every release.
 package admin

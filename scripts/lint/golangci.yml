@@ -90,21 +90,15 @@ linters:
           allow: [github.com/baton-ha/baton/blockstore]
         node:
           list-mode: lax
-          files: ["**/node/**.go", "!**/node/admin/{datadir,doctor,host,operator,reload}/*.go"]
+          files: ["**/node/**.go"]
           deny: *ours
           allow:
             - github.com/baton-ha/baton/raftify
             - github.com/baton-ha/baton/blockstore
             - github.com/baton-ha/baton/node
-        procedures-of-commands: # they work from a config file, and so are above config and the whole node
-          list-mode: lax
-          files: ["**/node/admin/{datadir,doctor,host,operator,reload}/*.go"]
-          deny:
-            - pkg: github.com/baton-ha/baton/cmd
-              desc: "cmd is above the procedures"
         node-parts-meet-only-in-node:
           list-mode: lax
-          files: ["**/node/*/**.go", "!**/node/sim/**.go", "!**/node/apptest/**.go", "!**/node/admin/{doctor,operator,reload}/*.go", "!**/node/internal/replica/*_test.go", "!**/node/modules/index/*_test.go"]
+          files: ["**/node/*/**.go", "!**/node/sim/**.go", "!**/node/apptest/**.go", "!**/node/internal/replica/*_test.go", "!**/node/modules/index/*_test.go"]
           deny:
             - pkg: github.com/baton-ha/baton/node$
               desc: "parts of a node do not know the whole"
@@ -171,17 +165,14 @@ linters:
     generated: strict
     rules:
       # Drivers: what owns goroutines, sockets and the clock. The pure cores, the store and node/chain are not among them.
-      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/raftifytest/(explore|long)/|node/[^/]+\.go|node/(admin/(backup|health|history|operator|recovery|reload)|apptest|client|modules/(bridge/(devchain|evm|evmtest|funds)|index|s3))/|node/modules/bridge/[^/]+\.go|node/consensus/signatures\.go|node/sim/([^/]+\.go|judge|load|simulated)|node/internal/(base|catchup|cluster|execution/[^/]+\.go|hedge|reads|replica|server|transport/peer/)|cmd/|config/init\.go|scripts/)
+      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/raftifytest/(explore|long)/|node/[^/]+\.go|node/(admin/(backup|health|history|recovery)|apptest|client|modules/(bridge/(devchain|evm|evmtest|funds)|index|s3))/|node/modules/bridge/[^/]+\.go|node/consensus/signatures\.go|node/sim/([^/]+\.go|judge|load|simulated)|node/internal/(base|catchup|cluster|execution/[^/]+\.go|hedge|reads|replica|server|transport/peer/)|cmd/|config/init\.go|scripts/)
         linters: [forbidigo]
         text: time\.Now
       # cobra hands the context over inside the command.
       - path: ^cmd/
         linters: [contextcheck]
-      # The procedures of commands read a passphrase and verify a directory to the end: neither takes a context.
-      - path: ^node/admin/(datadir|doctor|host|operator)/
-        linters: [contextcheck]
-        text: ->(credential|checkTable)`
-      - path: ^(cmd/|scripts/|raftify/example/)
+      # The procedures in cmd/cli/internal return values and leave the printing to the commands.
+      - path: ^(cmd/(baton|example|internal|launch|validator)/|cmd/cli/([^/]+\.go|(bridge|command|demo|index|s3|internal/(clitest|flagset|output))/)|scripts/|raftify/example/)
         linters: [forbidigo]
         text: only cmd prints and exits
       # These functions are the bodies of tests, not helpers.

@@ -17,13 +17,13 @@
 // A command parses its flags, calls a procedure or sends one request, and prints the result. The procedures are in
 // these packages, which never print:
 //
-//	node/admin/operator  members, bootstrap, reinit, status, history, upgrades, processor keys, config checks, proofs
-//	node/admin/datadir   verification, export and import of a data directory
-//	node/admin/doctor    the tests of machines and network
-//	node/admin/host      users, owners of files, and the sandbox of the systemd unit
-//	node/admin/reload    what a changed config does to a running node
-//	config               the files of new clusters and nodes, and key files
-//	node/client          transactions and reads through the API
+//	cmd/cli/internal/operator  members, bootstrap, reinit, status, history, upgrades, keys, config checks, proofs
+//	cmd/cli/internal/datadir   verification, export and import of a data directory
+//	cmd/cli/internal/doctor    checks of the machines and the network
+//	cmd/cli/internal/host      users, file ownership, and the sandbox of the systemd unit
+//	cmd/cli/internal/reload    applying a changed config to a running node
+//	config                     the files of new clusters and nodes, and key files
+//	node/client                transactions and reads through the API
 //
 // There are two exceptions. The commands restore and recover have some of their steps in this package. And `baton run`
 // (run*.go) is the node's process itself: it sets up the log, the signals and the garbage collector, and reports to the

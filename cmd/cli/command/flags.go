@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
-	"github.com/baton-ha/baton/node/admin/operator"
+	"github.com/baton-ha/baton/cmd/cli/internal/operator"
 )
 
 // hasDefault is the annotation of the flags of addConfig. A command of the application may have another flag --config.

@@ -7,9 +7,9 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/cmd/cli/internal/reload"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/backup"
-	"github.com/baton-ha/baton/node/admin/reload"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/cmd/cli/internal/host"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
-	"github.com/baton-ha/baton/node/admin/host"
 	"github.com/baton-ha/baton/node/api"
 )
 

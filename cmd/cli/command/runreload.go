@@ -7,8 +7,8 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/cmd/cli/internal/reload"
 	"github.com/baton-ha/baton/cmd/internal/supervise"
-	"github.com/baton-ha/baton/node/admin/reload"
 	"github.com/baton-ha/baton/node/api"
 )
 

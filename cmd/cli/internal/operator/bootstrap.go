@@ -7,10 +7,10 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/baton-ha/baton/cmd/cli/internal/host"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/admin/health"
-	"github.com/baton-ha/baton/node/admin/host"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/raftify/wait"
 )

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-ha/baton/cmd/cli/internal/host"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/admin/host"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
 )

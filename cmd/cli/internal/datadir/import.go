@@ -9,9 +9,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/cmd/cli/internal/host"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/archive"
-	"github.com/baton-ha/baton/node/admin/host"
 	"github.com/baton-ha/baton/node/chain"
 )
 

@@ -15,13 +15,15 @@ import (
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/hedge"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
 // promotionTime is how long AwaitStatus waits for the vote of a learner that has caught up. It is limited, because a
 // learner gets none during a pause.
 const promotionTime = 10 * time.Second
+
+// askNextAfter is how long askInTurn waits for a node's response before it also queries the next node.
+const askNextAfter = 250 * time.Millisecond
 
 // Report is the state of the cluster as one node sees it. Without an answer of a node it has only the verdict.
 type Report struct {
@@ -90,7 +92,7 @@ func askInTurn(ctx context.Context, c *client.Client, timeout time.Duration) ite
 				url := unasked[0]
 				unasked = unasked[1:]
 				requests.Go(func() { answers <- askNode(ctx, c, url, timeout) })
-				next = time.After(hedge.Initial)
+				next = time.After(askNextAfter)
 			}
 			select {
 			case <-next:
