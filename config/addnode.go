@@ -57,7 +57,7 @@ type JoinResult struct {
 
 // Join writes the files of nodes that join an existing cluster. Each node gets Like's config with all new nodes among
 // the peers, a new node key, and copies of genesis and of all shared keys. Encrypted keys stay encrypted. A new machine
-// does not get the settings that describe Like's machine: data_dir, state_dir, lead and further roles.
+// does not get the settings that describe Like's machine: data_dir, meta_dir, lead and further roles.
 // Join returns an error for a directory that is not empty. After an error it removes what it wrote.
 func (p Program) Join(opts JoinOptions) ([]JoinResult, error) {
 	like, err := p.Load(opts.Like)

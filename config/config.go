@@ -24,9 +24,10 @@ type Config struct {
 	// DataDir is the directory of the chain. It may be a mount point. If it is deleted, the node joins the cluster as a
 	// new node.
 	DataDir string `json:"data_dir"`
-	// StateDir is the directory of the files that must outlive data_dir, such as the marker that detects stale data
-	// (PROTOCOL.md R26). Empty means the directory of config.json.
-	StateDir string `json:"state_dir"`
+	// MetaDir is the directory for the node's metadata: small files that must survive the loss of data_dir, such as
+	// the marker that detects a stale copy of the data (PROTOCOL.md R26) and rotated processor keys. If it is empty,
+	// the directory that contains config.json is used.
+	MetaDir string `json:"meta_dir"`
 	// GenesisFile is the path of genesis.json.
 	GenesisFile string `json:"genesis_file"`
 	// Keys are the paths of the private keys.
@@ -284,7 +285,7 @@ func resolve(dir, path string) string {
 // Paths has the resolved paths of a config.
 type Paths struct {
 	DataDir      string // directory of the chain
-	StateDir     string // directory of the marker of PROTOCOL.md R26
+	MetaDir      string // directory of the marker of PROTOCOL.md R26
 	Genesis      string // file genesis.json
 	NodeKey      string // file of the node's own key
 	ProcessorKey string // file of the key that signs blocks
@@ -297,7 +298,7 @@ type Paths struct {
 func (c *Config) Paths() Paths {
 	p := Paths{
 		DataDir:      c.Resolve(c.DataDir),
-		StateDir:     c.dir,
+		MetaDir:      c.dir,
 		Genesis:      c.Resolve(c.GenesisFile),
 		NodeKey:      c.Resolve(c.Keys.Node),
 		ProcessorKey: c.Resolve(c.Keys.Processor),
@@ -305,8 +306,8 @@ func (c *Config) Paths() Paths {
 	if c.Keys.App != "" {
 		p.AppKey = c.Resolve(c.Keys.App)
 	}
-	if c.StateDir != "" {
-		p.StateDir = c.Resolve(c.StateDir)
+	if c.MetaDir != "" {
+		p.MetaDir = c.Resolve(c.MetaDir)
 	}
 	if c.API.TLSCert != "" {
 		p.TLSCert, p.TLSKey = c.Resolve(c.API.TLSCert), c.Resolve(c.API.TLSKey)

@@ -101,7 +101,7 @@ func TestParseKeepsWhatInitWrote(t *testing.T) {
 		t.Errorf("state = %+v, retention = %+v", cfg.State, cfg.Retention)
 	}
 	want := Paths{
-		DataDir: "/etc/baton/data", StateDir: "/etc/baton", Genesis: "/etc/genesis.json",
+		DataDir: "/etc/baton/data", MetaDir: "/etc/baton", Genesis: "/etc/genesis.json",
 		NodeKey: "/etc/baton/keys/node.json", ProcessorKey: "/etc/baton/keys/processor.json",
 	}
 	if got := cfg.Paths(); got != want {
@@ -343,7 +343,7 @@ func TestEnvironmentOverrides(t *testing.T) {
 		"BATON_API_LISTEN":         ":8080",
 		"BATON_API_PAGE":           "false",
 		"BATON_DATA_DIR":           "/var/lib/baton",
-		"BATON_STATE_DIR":          "state",
+		"BATON_META_DIR":           "meta",
 		"BATON_RAFTIFY_KICK_AFTER": "1h",
 		"BATON_RAFTIFY_PEER_LIST":  "127.0.0.1:7000, 127.0.0.1:7010",
 		"BATON_RAFTIFY_EXPECT":     "2",
@@ -363,7 +363,7 @@ func TestEnvironmentOverrides(t *testing.T) {
 		!reflect.DeepEqual(cfg.Raftify.PeerList, []string{"127.0.0.1:7000", "127.0.0.1:7010"}) {
 		t.Errorf("config = %+v", cfg)
 	}
-	if p := cfg.Paths(); p.DataDir != "/var/lib/baton" || p.StateDir != "/etc/baton/state" {
+	if p := cfg.Paths(); p.DataDir != "/var/lib/baton" || p.MetaDir != "/etc/baton/meta" {
 		t.Errorf("paths = %+v", p)
 	}
 }

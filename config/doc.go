@@ -31,7 +31,7 @@
 // # Paths
 //
 // A relative path in config.json or in its environment variable is relative to the directory of config.json. The
-// default of state_dir is that directory.
+// default of meta_dir is that directory.
 //
 // # Secrets
 //

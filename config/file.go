@@ -20,7 +20,7 @@ import (
 func (c *Config) Encode() []byte {
 	always := []string{"id", "roles", "data_dir", "genesis_file", "api.listen", "log"}
 	if !c.Replica() {
-		always = append(always, "state_dir", "keys.node", "keys.processor", "raftify", "peer")
+		always = append(always, "meta_dir", "keys.node", "keys.processor", "raftify", "peer")
 	}
 	short := *c
 	if short.Raftify.ID == c.ID {

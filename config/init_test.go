@@ -210,7 +210,7 @@ func TestInitSystemd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p := n.Config.Paths(); p.StateDir != "/var/lib/baton" || p.DataDir != "/var/lib/baton/data" ||
+	if p := n.Config.Paths(); p.MetaDir != "/var/lib/baton" || p.DataDir != "/var/lib/baton/data" ||
 		p.Genesis != filepath.Join(moved, "genesis.json") {
 		t.Errorf("paths %+v", p)
 	}

@@ -199,8 +199,8 @@ func (l *layout) template() (_ *template, err error) {
 	}
 	files := map[string][]byte{processorKeyFile: EncodeKey(l.processor), gossipKeyFile: []byte(l.gossip)}
 	if l.Systemd {
-		cfg.StateDir = l.program.StateDir()
-		cfg.DataDir = filepath.Join(cfg.StateDir, defaultDataDir)
+		cfg.MetaDir = l.program.StateDir()
+		cfg.DataDir = filepath.Join(cfg.MetaDir, defaultDataDir)
 		files[genesisName], err = os.ReadFile(filepath.Join(l.Out, genesisName))
 	}
 	return &template{config: &cfg, files: files}, err

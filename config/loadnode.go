@@ -71,7 +71,7 @@ func (p Program) OpenFiles(cfg *Config) (_ *Node, err error) {
 	check(n.loadBridges(secrets))
 	check(n.loadIndex(secrets))
 	check(checkDir("data_dir", paths.DataDir))
-	check(checkDir("state_dir", paths.StateDir))
+	check(checkDir("meta_dir", paths.MetaDir))
 	n.TLS, err = certificate(secrets, paths)
 	check(err)
 	n.Tokens, err = cfg.tokens()

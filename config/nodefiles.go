@@ -88,18 +88,18 @@ func (c *Config) readOptionalFiles(readSecret func(path string) ([]byte, error))
 // other machines. It returns a note for each setting that the operator may have to make again.
 func (c *Config) dropMachineSettings() (notes []string) {
 	program := Program{Name: c.program}
-	dataDir, stateDir := defaultDataDir, ""
+	dataDir, metaDir := defaultDataDir, ""
 	inStateDir := func(dir string) bool { return strings.HasPrefix(dir+"/", program.StateDir()+"/") }
-	if c.dir == program.ConfigDir() || inStateDir(c.StateDir) || inStateDir(c.DataDir) {
-		stateDir = program.StateDir() // the packaged unit may write nowhere else
-		dataDir = filepath.Join(stateDir, defaultDataDir)
+	if c.dir == program.ConfigDir() || inStateDir(c.MetaDir) || inStateDir(c.DataDir) {
+		metaDir = program.StateDir() // the packaged unit may write nowhere else
+		dataDir = filepath.Join(metaDir, defaultDataDir)
 	}
 	if filepath.Clean(c.DataDir) != dataDir {
 		notes = append(notes, fmt.Sprintf("%s has the data_dir %s, the new files have %s: for another disk, set it "+
 			"before the first start", c.ID, c.DataDir, dataDir))
 	}
 	c.DataDir = dataDir
-	c.StateDir = stateDir
+	c.MetaDir = metaDir
 	for _, r := range c.bridgeRoles() {
 		notes = append(notes, fmt.Sprintf("%s has the role %s, whose key is not in the new files", c.ID, r.role))
 	}

@@ -87,8 +87,8 @@ func (c *Config) whyNoBootstrap(imported blockstore.ImportState) string {
 	switch {
 	case imported == blockstore.ImportedJoins:
 		return "its chain was imported"
-	case consensus.NewMarker(c.disk(), c.StateDir, c.ID, "").Exists():
-		return c.ID + ".member in state_dir records that it was a member"
+	case consensus.NewMarker(c.disk(), c.MetaDir, c.ID, "").Exists():
+		return c.ID + ".member in meta_dir records that it was a member"
 	case c.ProcessorKeyFrom > 0:
 		return "its processor key is from a rotation or a backup"
 	}

@@ -15,7 +15,7 @@ func (c *testCluster) loseDisks() {
 	c.t.Helper()
 	c.stopAll()
 	for _, cfg := range c.cfgs {
-		if err := errors.Join(c.disk.RemoveAll(cfg.StateDir), c.disk.MkdirAll(cfg.StateDir, 0o700)); err != nil {
+		if err := errors.Join(c.disk.RemoveAll(cfg.MetaDir), c.disk.MkdirAll(cfg.MetaDir, 0o700)); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -115,16 +115,16 @@ func strayPermission(t *testing.T, tune func(*Config)) bool {
 	c, lead := running(t, 3, tune)
 	c.pay(lead, 1)
 	c.stopAll()
-	c.copyDir(c.cfgs[1].StateDir, "/kept")
+	c.copyDir(c.cfgs[1].MetaDir, "/kept")
 	c.loseDisks()
-	c.copyDir("/kept", c.cfgs[1].StateDir)
+	c.copyDir("/kept", c.cfgs[1].MetaDir)
 	if err := c.cfgs[0].PermitBootstrap(); err != nil {
 		t.Fatal(err)
 	}
 	c.start(0, 1)
 	c.problem(0, api.ReasonNoCluster, "In a cluster without a leader: node2")
 	c.stopAll()
-	if err := c.disk.RemoveAll(c.cfgs[1].StateDir); err != nil {
+	if err := c.disk.RemoveAll(c.cfgs[1].MetaDir); err != nil {
 		t.Fatal(err)
 	}
 	c.startAll()

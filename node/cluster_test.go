@@ -84,7 +84,7 @@ func newCluster(t *testing.T, size int, tune func(*Config)) *testCluster {
 	}
 	for i, p := range peers {
 		cfg := DefaultConfig()
-		cfg.ID, cfg.StateDir, cfg.DataDir = p.ID, "/"+p.ID, "/"+p.ID+"/data"
+		cfg.ID, cfg.MetaDir, cfg.DataDir = p.ID, "/"+p.ID, "/"+p.ID+"/data"
 		cfg.Machine = c.machine(p.ID, address(i))
 		cfg.Genesis, cfg.ProcessorKey = c.genesis, c.proc
 		cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key, cfg.Peer.Peers = p.ID, p.Addr, testKey(byte(i+1)), peers

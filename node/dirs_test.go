@@ -88,7 +88,7 @@ func copyOfTheNewestRun(t *testing.T) (c *testCluster, copied, away int, committ
 	return c, copied, away, committed
 }
 
-// The marker in state_dir makes the node refuse a copy of its newest run's directory. The message says what happened
+// The marker in meta_dir makes the node refuse a copy of its newest run's directory. The message says what happened
 // and what to do.
 func TestCopyOfTheNewestRunIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -99,7 +99,7 @@ func TestCopyOfTheNewestRunIsRefused(t *testing.T) {
 				_ = n.Close()
 			}
 			for _, part := range []string{
-				c.cfgs[copied].DataDir, c.cfgs[copied].StateDir, "restored from a backup",
+				c.cfgs[copied].DataDir, c.cfgs[copied].MetaDir, "restored from a backup",
 				"aside",
 			} {
 				if !errors.Is(err, driver.ErrStaleDir) || !strings.Contains(err.Error(), part) {
@@ -141,7 +141,7 @@ func TestTwoNodesOfOneID(t *testing.T) {
 		who := (lead + 1) % 3
 		inc := c.nodes[who].raft.Status().Inc
 		twin := c.cfgs[who]
-		twin.DataDir, twin.StateDir, twin.Machine = "/twin/data", "/twin", c.machine("twin", address(3))
+		twin.DataDir, twin.MetaDir, twin.Machine = "/twin/data", "/twin", c.machine("twin", address(3))
 		twin.Peer.Listen, twin.Raftify.BindAddr = address(3)+":7001", address(3)
 		twin.Peer.Peers, twin.Raftify.Peers = slices.Clone(twin.Peer.Peers), slices.Clone(twin.Raftify.Peers)
 		twin.Peer.Peers[who].Addr, twin.Raftify.Peers[who].Addr = twin.Peer.Listen, address(3)+":7000"
@@ -180,11 +180,11 @@ func TestRestoredDataAndStateAreFound(t *testing.T) {
 		old := c.nodes[who].raft.Status().Inc
 		c.stop(who)
 		const backup = "/backup"
-		c.copyDir(c.cfgs[who].StateDir, backup) // it contains the data directory
+		c.copyDir(c.cfgs[who].MetaDir, backup) // it contains the data directory
 		c.start(who)
 		c.pay(who, 3)
 		c.stop(who)
-		c.copyDir(backup, c.cfgs[who].StateDir)
+		c.copyDir(backup, c.cfgs[who].MetaDir)
 		n, err := New(c.cfgs[who])
 		if err != nil {
 			t.Fatalf("the node cannot notice it alone: %v", err)
@@ -231,14 +231,14 @@ func twoRestoredMachines(t *testing.T, tune func(*Node)) (forked bool) {
 		}
 	}
 	for _, i := range restored {
-		c.copyDir(c.cfgs[i].StateDir, "/backup"+c.cfgs[i].ID) // it contains the data directory
+		c.copyDir(c.cfgs[i].MetaDir, "/backup"+c.cfgs[i].ID) // it contains the data directory
 	}
 	c.pay(third, 5)
 	c.settled()
 	<-time.After(2 * time.Second) // statements are sent once a second
 	for _, i := range restored {
 		c.stop(i)
-		c.copyDir("/backup"+c.cfgs[i].ID, c.cfgs[i].StateDir)
+		c.copyDir("/backup"+c.cfgs[i].ID, c.cfgs[i].MetaDir)
 	}
 	silence(true)
 	for _, i := range restored {

@@ -37,7 +37,7 @@
 // # Durable data
 //
 // Config.DataDir has the blocks, the state and the election's promises, in one store with one queue of writes.
-// Config.StateDir has a marker that shows when DataDir is a stale copy. After a failed write or fsync [Node.Run]
+// A marker in Config.MetaDir reveals when DataDir is a stale copy. After a failed write or fsync [Node.Run]
 // returns an error, and the process should exit: nothing is retried (R24).
 //
 // # Limits

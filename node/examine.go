@@ -33,8 +33,8 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 		problems = append(problems, health.NewProblem(api.ReasonOtherCluster, "%v", err))
 	}
 	if err := n.marker.Failure(); err != nil {
-		p := health.NewProblem(api.ReasonDiskFailing, "state_dir: %v", err)
-		p.Next = "Make state_dir writable. Until then a stale copy of the data directory may not be noticed."
+		p := health.NewProblem(api.ReasonDiskFailing, "meta_dir: %v", err)
+		p.Next = "Make meta_dir writable. Until then a stale copy of the data directory may not be noticed."
 		problems = append(problems, p)
 	}
 	for _, m := range f.Cluster.Members {

@@ -59,7 +59,7 @@ func Example() {
 	copy(pub[:], processor.Public().(ed25519.PublicKey))
 
 	cfg := node.DefaultConfig()
-	cfg.ID, cfg.DataDir, cfg.StateDir = "only", dir, dir
+	cfg.ID, cfg.DataDir, cfg.MetaDir = "only", dir, dir
 	cfg.Apps = []chain.App{counter{}}
 	cfg.ProcessorKey = processor
 	cfg.Genesis = &chain.Genesis{

@@ -22,7 +22,7 @@ import (
 func (c *testCluster) importInto(i int, data []byte, finish bool) (base block.Height) {
 	c.t.Helper()
 	c.fresh(i)
-	c.cfgs[i].StateDir = c.cfgs[i].DataDir
+	c.cfgs[i].MetaDir = c.cfgs[i].DataDir
 	store, err := blockstore.Open(blockstore.Options{Dir: c.cfgs[i].DataDir, FS: c.disk, Logger: zerolog.Nop()})
 	if err != nil {
 		c.t.Fatal(err)

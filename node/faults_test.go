@@ -258,7 +258,7 @@ func TestEmptyDirOfAMemberDoesNotBootstrap(t *testing.T) {
 		c.start(0)
 		c.leader()
 		c.stop(0)
-		if !consensus.NewMarker(c.disk, c.cfgs[0].StateDir, c.cfgs[0].ID, c.genesis.ChainID).Exists() {
+		if !consensus.NewMarker(c.disk, c.cfgs[0].MetaDir, c.cfgs[0].ID, c.genesis.ChainID).Exists() {
 			t.Fatal("nothing records that the node was a member")
 		}
 		c.fresh(0)

@@ -188,7 +188,7 @@ func TestWaitsAreExplained(t *testing.T) {
 		c.stop(1)
 		c.cfgs[1].DataDir = "/node2/other"
 		c.start(1)
-		c.problem(1, api.ReasonNoCluster, "node2.member in state_dir", "In a cluster without a leader: node1")
+		c.problem(1, api.ReasonNoCluster, "node2.member in meta_dir", "In a cluster without a leader: node1")
 		c.problem(0, api.ReasonNoMajority, "With an empty data directory: node2 (127.0.0.2:7000)")
 	})
 }

@@ -13,7 +13,7 @@ import (
 func (c Config) KeyRing() keyring.Config {
 	c.useMachine()
 	return keyring.Config{
-		Key: c.ProcessorKey, From: c.ProcessorKeyFrom, Disk: c.Machine.Disk, Dir: c.StateDir, ID: c.ID,
+		Key: c.ProcessorKey, From: c.ProcessorKeyFrom, Disk: c.Machine.Disk, Dir: c.MetaDir, ID: c.ID,
 		NodeKey: c.Peer.Key,
 	}
 }

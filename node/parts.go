@@ -37,7 +37,7 @@ func (n *Node) makeParts() (err error) {
 		return err
 	}
 	n.backups = cluster.NewBackups(cluster.BackupsConfig{
-		ID: cfg.ID, StateDir: cfg.StateDir, Disk: cfg.Machine.Disk, Store: n.store, Monitor: b.Monitor,
+		ID: cfg.ID, MetaDir: cfg.MetaDir, Disk: cfg.Machine.Disk, Store: n.store, Monitor: b.Monitor,
 	})
 	n.backups.Expect(cfg.BackedUp)
 	if err := n.makeEngine(); err != nil {
@@ -129,7 +129,7 @@ func (n *Node) listenForPeers() (err error) {
 // makeElection makes the two cores, and the driver that runs them.
 func (n *Node) makeElection() (err error) {
 	cfg, clock := &n.cfg, n.cfg.Machine.Clock
-	n.marker = consensus.NewMarker(cfg.Machine.Disk, cfg.StateDir, cfg.ID, cfg.Genesis.ChainID)
+	n.marker = consensus.NewMarker(cfg.Machine.Disk, cfg.MetaDir, cfg.ID, cfg.Genesis.ChainID)
 	loop := consensus.Config{
 		ID: core.NodeID(cfg.ID), Genesis: n.finals.Genesis().Hash(), MinElection: cfg.Raftify.Timings().MinElection,
 		MaxInflight: cfg.Limits.Inflight, Store: n.store, Marker: n.marker, Signatures: n.engine.Signatures(),
@@ -206,7 +206,7 @@ func (n *Node) makeClusterParts() {
 	n.prober = cluster.NewProber(n.raft, n.client)
 	n.gossipKeys = append([][]byte{cfg.Raftify.Encrypt}, cfg.Raftify.EncryptAlso...)
 	var err error
-	if n.journal, err = history.Open(cfg.Machine.Disk, cfg.StateDir, cfg.ID); err != nil {
+	if n.journal, err = history.Open(cfg.Machine.Disk, cfg.MetaDir, cfg.ID); err != nil {
 		n.log.Warn().Err(err).Msg("the history begins again")
 	}
 	n.recorder = history.NewRecorder(history.Config{

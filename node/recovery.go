@@ -27,7 +27,7 @@ func (c Config) Recovery() (recovery.Config, error) {
 
 func (c *Config) recovery(ex *chain.Executor, keys *keyring.Ring) recovery.Config {
 	r := recovery.Config{
-		ID: c.ID, ChainID: c.Genesis.ChainID, DataDir: c.DataDir, StateDir: c.StateDir, Disk: c.Machine.Disk,
+		ID: c.ID, ChainID: c.Genesis.ChainID, DataDir: c.DataDir, MetaDir: c.MetaDir, Disk: c.Machine.Disk,
 		Executor: ex, Keys: keys, Signers: c.Genesis.Signers(), Sections: c.Sections, Peer: c.Peer,
 		MinElection: c.Raftify.Timings().MinElection, Logger: c.Logger,
 	}

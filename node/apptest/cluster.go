@@ -151,7 +151,7 @@ func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 	dir := c.t.TempDir()
 	for i, p := range peers {
 		cfg := node.DefaultConfig()
-		cfg.ID, cfg.StateDir, cfg.DataDir = p.ID, filepath.Join(dir, p.ID), filepath.Join(dir, p.ID, "data")
+		cfg.ID, cfg.MetaDir, cfg.DataDir = p.ID, filepath.Join(dir, p.ID), filepath.Join(dir, p.ID, "data")
 		cfg.Genesis, cfg.Apps, cfg.ProcessorKey = g, []chain.App{c.app}, Key(processor)
 		cfg.AppKey = Key(Worker)
 		cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key, cfg.Peer.Peers = p.ID, p.Addr, Key(p.ID), peers

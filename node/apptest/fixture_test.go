@@ -47,7 +47,7 @@ func fixtureName(t *testing.T, dataDir string) string {
 func writeFixture(t *testing.T) {
 	t.Helper()
 	var dir string
-	c := NewCluster(t, 1, newTally("tally-1", 1), fixture(func(cfg *node.Config) { dir = cfg.StateDir }))
+	c := NewCluster(t, 1, newTally("tally-1", 1), fixture(func(cfg *node.Config) { dir = cfg.MetaDir }))
 	for range 4 {
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
 	}
@@ -134,13 +134,13 @@ func TestOldDirs(t *testing.T) {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			var cfg node.Config
 			c := NewCluster(t, 1, newTally("tally-1", 1), fixture(func(own *node.Config) {
-				if err := os.MkdirAll(own.StateDir, 0o700); err != nil {
+				if err := os.MkdirAll(own.MetaDir, 0o700); err != nil {
 					t.Fatal(err)
 				}
-				unpack(t, file, own.StateDir)
+				unpack(t, file, own.MetaDir)
 				cfg = *own
 			}))
-			want, err := os.ReadFile(filepath.Join(cfg.StateDir, "want"))
+			want, err := os.ReadFile(filepath.Join(cfg.MetaDir, "want"))
 			if err != nil {
 				t.Fatal(err)
 			}

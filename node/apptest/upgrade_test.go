@@ -250,7 +250,7 @@ func TestOldProgramAfterTheSwitch(t *testing.T) {
 		c.Stop(0)
 		c.Install(0, two)
 		cfg := &c.cfgs[0]
-		cfg.StateDir, cfg.DataDir = cfg.StateDir+"-new", cfg.DataDir+"-new"
+		cfg.MetaDir, cfg.DataDir = cfg.MetaDir+"-new", cfg.DataDir+"-new"
 		fill(t, cfg, zero, &saved)
 		c.Start(0)
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})

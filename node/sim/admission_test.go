@@ -54,7 +54,7 @@ func (p *payer) replaceNodeKey(m *machine) (old node.Config) {
 // restoreFiles gives a machine empty directories and old files.
 func (p *payer) restoreFiles(m *machine, files node.Config) {
 	lose(m)
-	_ = errors.Join(m.disk.RemoveAll(stateDir), m.disk.MkdirAll(stateDir, 0)) // cannot fail
+	_ = errors.Join(m.disk.RemoveAll(metaDir), m.disk.MkdirAll(metaDir, 0)) // cannot fail
 	*m.config = files
 }
 
@@ -166,7 +166,7 @@ func thiefVouchesForHimself(p *payer, a, b, c *machine) {
 // Only b knows of the revocation: a was off, and has the same chain.
 func firstMemberMissedRevocation(p *payer, a, b, c *machine) {
 	p.halt(a)
-	before := []*simulated.Backup{a.disk.Backup(dataDir), a.disk.Backup(stateDir)}
+	before := []*simulated.Backup{a.disk.Backup(dataDir), a.disk.Backup(metaDir)}
 	p.answering(a)
 	p.await("all vote", p.allVote)
 	stolen := p.replaceNodeKey(c)

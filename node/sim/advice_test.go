@@ -125,12 +125,12 @@ func troublesOfMembers() []trouble {
 func restoreReplacedDirectory(p *payer, m *machine) {
 	p.halt(m)
 	data := m.disk.Backup(dataDir)
-	state := m.disk.Backup(stateDir)
+	meta := m.disk.Backup(metaDir)
 	p.reinit(m)
 	p.await("the new directory has caught up", p.settled())
 	p.await("the new directory votes", p.allVote)
 	p.halt(m)
-	m.restore(data, state)
+	m.restore(data, meta)
 	m.start()
 }
 
@@ -222,14 +222,14 @@ func troublesOfMachines() []trouble {
 			restartWith(func(m *machine) { m.config.Limits.FreeBytes = 64 << 20 }),
 		},
 		{
-			api.ReasonDiskFailing, "Make state_dir writable", both,
+			api.ReasonDiskFailing, "Make meta_dir writable", both,
 			func(p *payer, on []*machine) {
 				for _, m := range on {
-					_ = m.disk.RemoveAll(stateDir) // cannot fail
+					_ = m.disk.RemoveAll(metaDir) // cannot fail
 				}
 				p.pay(p.leader(), 1) // the marker has something to record
 			},
-			each(func(_ *payer, m *machine) { _ = m.disk.MkdirAll(stateDir, 0) }),
+			each(func(_ *payer, m *machine) { _ = m.disk.MkdirAll(metaDir, 0) }),
 		},
 		{api.ReasonReplica, "on that machine", []extent{oneReplica}, disks(simulated.DiskFault{Full: true}), repaired},
 		{api.ReasonClock, "`timedatectl`", both, clocks(time.Minute), clocks(-time.Minute)},

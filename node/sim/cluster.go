@@ -34,7 +34,7 @@ const (
 	chainID    = "sim"
 	clientName = "clients" // host of all clients
 	dataDir    = "/data"
-	stateDir   = "/state"
+	metaDir    = "/meta"
 )
 
 // cluster is a set of machines on one network.
@@ -143,7 +143,7 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 	}
 	for i, m := range c.machines {
 		cfg := node.DefaultConfig()
-		cfg.ID, cfg.DataDir, cfg.StateDir, cfg.Genesis, cfg.ProcessorKey = m.id, dataDir, stateDir, c.genesis, processor
+		cfg.ID, cfg.DataDir, cfg.MetaDir, cfg.Genesis, cfg.ProcessorKey = m.id, dataDir, metaDir, c.genesis, processor
 		cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key, cfg.Peer.Peers = m.id, peers[i].Addr, newKey(o.Seed, 3, i), peers
 		cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = core.NodeID(m.id), m.addr.String(), 7000
 		cfg.Raftify.Peers = gossip
@@ -188,7 +188,7 @@ func (c *cluster) newMachine(id string, i int) *machine {
 		random: rng.Uint64(), history: c.history, traces: map[*judge.History][]*bytes.Buffer{},
 		clock: simulated.NewClock(rng.Int64N(2*c.plan.Drift+1) - c.plan.Drift), disk: simulated.NewDisk(rng),
 	}
-	_ = errors.Join(m.disk.MkdirAll(dataDir, 0), m.disk.MkdirAll(stateDir, 0)) // cannot fail on an empty disk
+	_ = errors.Join(m.disk.MkdirAll(dataDir, 0), m.disk.MkdirAll(metaDir, 0)) // cannot fail on an empty disk
 	return m
 }
 

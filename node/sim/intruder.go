@@ -93,7 +93,7 @@ func (c *cluster) copyFiles(m *machine) *loot {
 		addr: netip.AddrFrom4([4]byte{10, 9, 0, byte(c.intruder.copies)}),
 	}
 	l.disk.Restore(m.disk.Backup(dataDir))
-	l.disk.Restore(m.disk.Backup(stateDir))
+	l.disk.Restore(m.disk.Backup(metaDir))
 	for _, other := range c.machines {
 		if ring, err := other.ring(); err == nil {
 			l.serial = max(l.serial, ring.Serial())
@@ -198,8 +198,8 @@ func (c *cluster) thiefMachine(l *loot, addr netip.Addr, withData bool) *machine
 	m := c.newMachine("thief", 200)
 	m.addr = addr
 	m.stolen = true
-	m.disk.Restore(l.disk.Backup(stateDir))
-	_ = m.disk.Remove(stateDir + "/" + l.files.ID + ".peers.json") // he knows the present keys
+	m.disk.Restore(l.disk.Backup(metaDir))
+	_ = m.disk.Remove(metaDir + "/" + l.files.ID + ".peers.json") // he knows the present keys
 	if withData {
 		m.disk.Restore(l.disk.Backup(dataDir))
 	}

@@ -52,7 +52,7 @@ func (c *cluster) takeBackups() {
 	for _, m := range c.machines {
 		if m.height() > 0 {
 			m.mu.Lock()
-			s := snapshot{c.now(), c.history, m.disk.Backup(dataDir), m.disk.Backup(stateDir)}
+			s := snapshot{c.now(), c.history, m.disk.Backup(dataDir), m.disk.Backup(metaDir)}
 			m.backups = append(m.backups, machineCopy{s, *m.config})
 			m.mu.Unlock()
 		}
@@ -122,7 +122,7 @@ func (c *cluster) newProcessor(like node.Config) *machine {
 // wipe removes both directories of a stopped node.
 func (m *machine) wipe() {
 	m.empty()
-	_ = errors.Join(m.disk.RemoveAll(stateDir), m.disk.MkdirAll(stateDir, 0)) // cannot fail
+	_ = errors.Join(m.disk.RemoveAll(metaDir), m.disk.MkdirAll(metaDir, 0)) // cannot fail
 }
 
 // admit runs `member add` with the key of a machine, starts its node, and waits until all machines vote.
@@ -199,7 +199,7 @@ func (c *cluster) replaceMember(f *Fault, m, other *machine) {
 	c.admit(m)
 }
 
-// restoreConfig gives a machine old files and an empty data directory. It may lose its state_dir, too.
+// restoreConfig gives a machine old files and an empty data directory. It may lose its meta_dir, too.
 func (c *cluster) restoreConfig(f *Fault, m, _ *machine) {
 	if !c.calm() {
 		return

@@ -34,7 +34,7 @@ func TestNoBlockWithoutTheKey(t *testing.T) {
 	})
 }
 
-// loseProcessorKey replaces the processor key, and restarts some machines with an empty state_dir.
+// loseProcessorKey replaces the processor key, and restarts some machines with an empty meta_dir.
 func (p *payer) loseProcessorKey(on []*machine) {
 	p.rotate(on[0], false, false)
 	p.await("all have the rotation", p.settled())

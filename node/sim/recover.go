@@ -185,7 +185,7 @@ func (d *disaster) recover() {
 	}
 	for _, m := range append(losers, d.with(joinsLater)...) {
 		if slices.Contains(members, m) {
-			m.wipe() // its state_dir is that of the cluster that was not kept
+			m.wipe() // its meta_dir belongs to the cluster that was not kept
 		}
 		d.reinit(m)
 	}
@@ -238,7 +238,7 @@ func (d *disaster) stopSurvivors() {
 	d.intact = 2*len(d.with(survives)) > len(d.machines)
 }
 
-func (m *machine) peersFile() string { return filepath.Join(stateDir, m.id+".peers.json") }
+func (m *machine) peersFile() string { return filepath.Join(metaDir, m.id+".peers.json") }
 
 // rotated reports whether the recovered cluster of a machine has replaced the processor key.
 func rotated(m *machine) bool {

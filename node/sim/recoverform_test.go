@@ -128,7 +128,7 @@ func TestRecoveryFromReplicas(t *testing.T) {
 	}
 }
 
-// The root key has revoked the key in the files, and c has lost the later one with its state_dir. So it proves nothing.
+// The root key has revoked the key in the files, and c has lost the later one with its meta_dir. So it proves nothing.
 func TestRecoveryAfterRootRotation(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
 		p.rotate(a, true, false)
@@ -215,7 +215,7 @@ func TestRecoveryFromALaterState(t *testing.T) {
 		behind := map[*machine][]*simulated.Backup{}
 		for _, m := range []*machine{b, c} {
 			p.halt(m)
-			behind[m] = []*simulated.Backup{m.disk.Backup(dataDir), m.disk.Backup(stateDir)}
+			behind[m] = []*simulated.Backup{m.disk.Backup(dataDir), m.disk.Backup(metaDir)}
 			m.start()
 			p.await("all vote", p.allVote)
 		}

@@ -46,7 +46,7 @@ func (c *cluster) takeSnapshots(coming []Fault) {
 			m.snapshots = slices.Delete(m.snapshots, 1, 2)
 		}
 		m.mu.Lock()
-		m.snapshots = append(m.snapshots, snapshot{c.now(), c.history, m.disk.Backup(dataDir), m.disk.Backup(stateDir)})
+		m.snapshots = append(m.snapshots, snapshot{c.now(), c.history, m.disk.Backup(dataDir), m.disk.Backup(metaDir)})
 		m.mu.Unlock()
 	}
 }

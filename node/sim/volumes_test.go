@@ -12,7 +12,7 @@ import (
 )
 
 func (m *machine) marker() *consensus.Marker {
-	return consensus.NewMarker(m.disk, stateDir, m.id, chainID)
+	return consensus.NewMarker(m.disk, metaDir, m.id, chainID)
 }
 
 // join starts a machine with an empty data directory, and waits until its marker has the term of the cluster.

@@ -60,7 +60,7 @@ func TestLinkToMissingVolume(t *testing.T) {
 
 func TestConfigSetLeavesNoFilesBehind(t *testing.T) {
 	_, conf := cluster(t)
-	for key, file := range map[string]string{"state_dir": "node1.member", "data_dir": "data/000001.sst"} {
+	for key, file := range map[string]string{"meta_dir": "node1.member", "data_dir": "data/000001.sst"} {
 		if err := os.WriteFile(filepath.Join(filepath.Dir(conf), file), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -19,7 +19,7 @@ func newHistoryCmd(p *Program) *cobra.Command {
 		Use: "history", Short: "Show what has happened in the cluster", Args: cobra.NoArgs,
 		Long: "history prints one timeline of all nodes that answer: leaders with the gap and the reason, members\n" +
 			"that came, went, fell silent and returned, starts with their versions, new keys, pauses and\n" +
-			"recoveries. Each node keeps the newest 300 events of each kind in state_dir. Times are those of\n" +
+			"recoveries. Each node keeps the latest 300 events of each kind in meta_dir. Times are those of\n" +
 			"the nodes' clocks. The node of the config file need not run.",
 		Example: "  baton history --since 2h",
 		RunE: func(cmd *cobra.Command, _ []string) error {

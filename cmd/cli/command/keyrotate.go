@@ -26,7 +26,7 @@ func newKeyRotateCmd(p *Program) *cobra.Command {
 		Short: "Replace the key that signs blocks", Args: cobra.NoArgs,
 		Long: "rotate-processor makes a new processor key on a running node, sends it to all members over the\n" +
 			"peer link, and switches to it with one block. Clients notice no pause. The nodes keep the key in\n" +
-			"state_dir; no config file changes.\n\n" +
+			"meta_dir; no config file changes.\n\n" +
 			"The present key permits the new one. After a leak the root key must do that: only then is the old\n" +
 			"key worthless. The root key never touches a node: --request writes a file without\n" +
 			"secrets, `baton key grant` signs that file where the root key is, and --grant uses it.",

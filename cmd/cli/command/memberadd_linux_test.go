@@ -99,8 +99,8 @@ func TestLostDiskAfterNewNodeKeys(t *testing.T) {
 	}
 	s := newSite(t, 3)
 	for i := range s.hosts {
-		s.must(os.MkdirAll(s.file(i, "state"), 0o700))
-		s.set(i, "state_dir", "state")
+		s.must(os.MkdirAll(s.file(i, "meta"), 0o700))
+		s.set(i, "meta_dir", "meta")
 	}
 	s.start()
 	s.pay()
@@ -112,8 +112,8 @@ func TestLostDiskAfterNewNodeKeys(t *testing.T) {
 	s.pay()
 
 	s.stopNode(0)
-	s.must(errors.Join(os.RemoveAll(s.file(0, "data")), os.RemoveAll(s.file(0, "state")),
-		os.Mkdir(s.file(0, "state"), 0o700)))
+	s.must(errors.Join(os.RemoveAll(s.file(0, "data")), os.RemoveAll(s.file(0, "meta")),
+		os.Mkdir(s.file(0, "meta"), 0o700)))
 	s.startAgain(0)
 	until(t, s.on(0, "status"), "CUT OFF", "only outdated keys", "member replace --id node1 --out", "exit 2")
 	if _, out, _ := baton(t, s.on(0, "status")...); strings.Contains(out, "bootstrap") ||

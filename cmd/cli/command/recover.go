@@ -203,7 +203,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			"`baton reinit` on those that have the old data. New machines need `baton member add`. Clients\n" +
 			"wait until three voters have the chain, and `baton status` names the next step.\n\n" +
 			"Blocks that only the lost machines had are lost. start names their heights, and writes that to\n" +
-			"ID.recovery.txt in state_dir.\n\n" +
+			"ID.recovery.txt in meta_dir.\n\n" +
 			"--restored takes the chain and the old addresses from the directory that `baton restore` has\n" +
 			"written. It refuses if this node, or one that answers, has the directories of an old cluster.\n\n" +
 			"--from adds the blocks of another source: the data directory of a stopped node or replica, or a\n" +

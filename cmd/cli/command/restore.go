@@ -178,7 +178,7 @@ func (f *restoreFlags) text(res restoreResult) string {
 	fmt.Fprintf(&b, "A rotation of the processor key after the backup needs the root key: clients refuse the new "+
 		"cluster\nuntil the root key has replaced its processor key (KEYS.md).\n%s\n"+
 		"Install the package on the new machines, and copy their files. On an old machine, first move its\n"+
-		"config, data_dir and state_dir away: the copy would destroy its keys.\n", output.Lines("Note: ", res.Notes))
+		"config, data_dir and meta_dir away: the copy would destroy its keys.\n", output.Lines("Note: ", res.Notes))
 	var hosts []string
 	for i, peer := range res.Peers {
 		host, _, _ := net.SplitHostPort(peer.Addr)

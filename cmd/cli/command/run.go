@@ -194,8 +194,8 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		cfg.Supervisor = parent // no transaction ends or blocks the built-in ledger
 	}
 	if !files.Config.Replica() {
-		if err := os.MkdirAll(cfg.StateDir, 0o700); err != nil {
-			return fmt.Errorf("state_dir: %w", err)
+		if err := os.MkdirAll(cfg.MetaDir, 0o700); err != nil {
+			return fmt.Errorf("meta_dir: %w", err)
 		}
 		if err := files.DropUnusedPermission(); err != nil {
 			return err

@@ -222,8 +222,8 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		}
 	}
 	if cfg.ID != "node2" || cfg.DataDir != filepath.Join(dir, "node2/data") ||
-		cfg.StateDir != filepath.Join(dir, "node2") {
-		t.Errorf("id %s, data %s, state %s", cfg.ID, cfg.DataDir, cfg.StateDir)
+		cfg.MetaDir != filepath.Join(dir, "node2") {
+		t.Errorf("id %s, data %s, meta %s", cfg.ID, cfg.DataDir, cfg.MetaDir)
 	}
 	r := cfg.Raftify
 	if r.ID != "node2" || r.BindAddr != "10.0.0.2" || r.BindPort != 7000 || r.Expect != 3 || r.MaxNodes != 3 ||

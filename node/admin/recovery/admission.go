@@ -15,7 +15,7 @@ import (
 // This file decides which node keys count in a recovery (PROTOCOL K9), and in a dispute.
 
 func (c *Config) peersFile() cluster.PeersFile {
-	return cluster.PeersFile{Disk: c.Disk, Dir: c.StateDir, ID: c.ID}
+	return cluster.PeersFile{Disk: c.Disk, Dir: c.MetaDir, ID: c.ID}
 }
 
 // newestKeys returns the list of the newest configuration. Of equal ones it returns the first.

@@ -53,7 +53,7 @@ type Agent struct {
 	client   *client
 	changed  chan struct{}           // holds one element after a change of state
 	stored   atomic.Pointer[keyList] // see keys
-	recorded cluster.StoredPeers     // the file in state_dir, which outlasts the loss of the data directory
+	recorded cluster.StoredPeers     // the file in meta_dir, which outlasts the loss of the data directory
 	marked   core.HighWaterMark      // the marker at the start; a recovery must exceed its term (R3.5)
 	genesis  block.Hash              // set by Start, so that an empty directory can verify a grant
 
@@ -99,7 +99,7 @@ func newAgent(cfg Config, store *blockstore.Store) (a *Agent, err error) {
 		return nil, err
 	}
 	// The next start of the node reports a damaged marker.
-	a.marked, _ = consensus.NewMarker(cfg.Disk, cfg.StateDir, cfg.ID, cfg.ChainID).Recorded()
+	a.marked, _ = consensus.NewMarker(cfg.Disk, cfg.MetaDir, cfg.ID, cfg.ChainID).Recorded()
 	a.client = newClient(&cfg)
 	return a, nil
 }

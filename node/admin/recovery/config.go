@@ -21,7 +21,7 @@ type Config struct {
 	ID          string
 	ChainID     string
 	DataDir     string
-	StateDir    string // directory of the marker and the report; "" keeps neither
+	MetaDir     string // directory of the marker and the report; "" keeps neither
 	SocketDir   string // directory of the admin socket; "" serves none
 	Disk        blockstore.FS
 	Executor    *chain.Executor
@@ -48,14 +48,14 @@ func (c *Config) self() Node {
 }
 
 // ReportFile returns the path of the file with the report of this node's last recovery.
-func (c *Config) ReportFile() string { return filepath.Join(c.StateDir, c.ID+".recovery.txt") }
+func (c *Config) ReportFile() string { return filepath.Join(c.MetaDir, c.ID+".recovery.txt") }
 
 // report replaces the report file.
 func (c *Config) report(text string) error {
-	if c.StateDir == "" {
+	if c.MetaDir == "" {
 		return nil
 	}
-	err := c.Disk.MkdirAll(c.StateDir, 0o700)
+	err := c.Disk.MkdirAll(c.MetaDir, 0o700)
 	if err == nil {
 		err = blockstore.ReplaceFile(c.Disk, c.ReportFile(), time.Now().UTC().Format(time.RFC3339)+"\n"+text)
 	}

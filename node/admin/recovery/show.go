@@ -109,7 +109,7 @@ func (c *Config) inspect(r *blockstore.Reader) (*NodeStatus, error) {
 	if s.Intent == nil {
 		synced, height, _ := r.Position()
 		position := core.Position{Synced: core.Term(synced), Height: uint64(height)}
-		marker := consensus.NewMarker(c.Disk, c.StateDir, c.ID, c.ChainID)
+		marker := consensus.NewMarker(c.Disk, c.MetaDir, c.ID, c.ChainID)
 		problems = append(problems, marker.CheckDir(r.Election(), position))
 	}
 	for _, err := range problems {

@@ -232,7 +232,7 @@ func (a *Agent) refuseIncomplete(own *NodeStatus, earlier []*Formation, o *Optio
 func refuseOldDisks(nodes []*NodeStatus) error {
 	for _, s := range nodes {
 		if s.Members.Version.Ver > 0 {
-			return fmt.Errorf("%w: %.64q at %.64s still has the data_dir or the state_dir of an old cluster, with "+
+			return fmt.Errorf("%w: %.64q at %.64s still has the data_dir or meta_dir of an old cluster, with "+
 				"blocks up to %d: recover from that disk (RECOVERY.md), or stop the node and move both away to go "+
 				"back to the backup", ErrRefused, s.ID, s.PeerAddr, s.Position.Tip.Height)
 		}

@@ -23,7 +23,7 @@
 //
 // # Durable data
 //
-// The file ID.KEY.keys in state_dir exists from the first rotation on. KEY is the beginning of the node's public key.
+// The file ID.KEY.keys in meta_dir exists from the first rotation on. KEY is the beginning of the node's public key.
 // The first line is for people. The second one has hex digits: a nonce, and JSON under AES-256-GCM with a key that HKDF
 // derives from the node's private key.
 //

@@ -87,7 +87,7 @@ func (c *Config) decode(text string) (*content, error) {
 
 func (c *Config) write(now *content) error {
 	if c.Dir == "" {
-		return errors.New("the node has no state_dir for its processor keys")
+		return errors.New("the node has no meta_dir for its processor keys")
 	}
 	aead, err := c.cipher()
 	if err != nil {

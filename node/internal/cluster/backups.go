@@ -20,11 +20,11 @@ const backupOld = time.Hour
 
 // BackupsConfig has the settings and dependencies of [Backups].
 type BackupsConfig struct {
-	// The record is a file in StateDir on Disk, named after the node ID. Without StateDir it is not stored.
-	ID, StateDir string
-	Disk         blockstore.FS
-	Store        *blockstore.Store
-	Monitor      *health.Monitor
+	// The record is a file in MetaDir on Disk, named after the node ID. Without MetaDir it is not stored.
+	ID, MetaDir string
+	Disk        blockstore.FS
+	Store       *blockstore.Store
+	Monitor     *health.Monitor
 }
 
 // Backups holds the record that the last run of `baton backup` has left on this node. From it follow the blocks that
@@ -47,7 +47,7 @@ func NewBackups(cfg BackupsConfig) *Backups {
 	return b
 }
 
-func (b *Backups) path() string { return filepath.Join(b.cfg.StateDir, b.cfg.ID+".backup.json") }
+func (b *Backups) path() string { return filepath.Join(b.cfg.MetaDir, b.cfg.ID+".backup.json") }
 
 // Expect sets whether backups are made.
 func (b *Backups) Expect(on bool) {
@@ -67,7 +67,7 @@ func (b *Backups) SetRecord(r api.BackupRecord) error {
 	defer b.writing.Unlock()
 	b.record.Store(&r)
 	b.cfg.Monitor.CheckNow()
-	if b.cfg.StateDir == "" {
+	if b.cfg.MetaDir == "" {
 		return nil
 	}
 	data, err := json.Marshal(r)

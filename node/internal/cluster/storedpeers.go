@@ -130,7 +130,7 @@ func (s StoredPeers) GossipAddrs() map[core.NodeID]string {
 	return addrs
 }
 
-// PeersFile is a file in state_dir with the StoredPeers of a node's newest configuration. A node with an empty data
+// PeersFile is a file in meta_dir that stores the peers of a node's latest configuration. A node with an empty data
 // directory has no other copy, and commands cannot open the data directory of a running node.
 type PeersFile struct {
 	Disk blockstore.FS

@@ -28,7 +28,7 @@ func usedPaths(file string, c *config.Config) (read, write []string) {
 	}
 	write = []string{c.Paths().DataDir}
 	if !c.Replica() {
-		write = append(write, c.Paths().StateDir)
+		write = append(write, c.Paths().MetaDir)
 	}
 	if index, err := c.SQLiteFile(); err == nil && index != "" {
 		write = append(write, filepath.Dir(index))

@@ -85,7 +85,7 @@ func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) 
 			opts.PeerList = append(opts.PeerList, x.Gossip)
 		}
 	}
-	if keyring.Stored(blockstore.Disk(), like.StateDir, cfg.ID) { // otherwise no passphrase is needed
+	if keyring.Stored(blockstore.Disk(), like.MetaDir, cfg.ID) { // otherwise no passphrase is needed
 		if opts.ProcessorKey, _, err = n.Binary.PresentKeyFile(n.ConfigFile); err != nil {
 			return nil, err
 		}

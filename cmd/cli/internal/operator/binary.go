@@ -162,7 +162,7 @@ func NodeConfig(files *config.Node) node.Config {
 	cfg := node.DefaultConfig()
 	cfg.ID = c.ID
 	cfg.DataDir = paths.DataDir
-	cfg.StateDir = paths.StateDir
+	cfg.MetaDir = paths.MetaDir
 	cfg.Genesis = files.Genesis
 	cfg.ProcessorKey = files.ProcessorKey
 	cfg.ProcessorKeyFrom = files.ProcessorKeyFrom

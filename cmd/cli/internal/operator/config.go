@@ -136,7 +136,7 @@ func (b *Binary) checkChange(ctx context.Context, file string, old, next *config
 		errs = append(errs, err)
 	}
 	hasState := func(c *config.Config) bool {
-		files, _ := filepath.Glob(filepath.Join(c.Paths().StateDir, old.ID+".*"))
+		files, _ := filepath.Glob(filepath.Join(c.Paths().MetaDir, old.ID+".*"))
 		return len(files) > 0
 	}
 	if old != nil && old.HasData() && !next.HasData() {
@@ -144,7 +144,7 @@ func (b *Binary) checkChange(ctx context.Context, file string, old, next *config
 	}
 	if old != nil && hasState(old) && !hasState(next) {
 		errs = append(errs, fmt.Errorf("the node needs its files %s/%s.*: stop it, and move them first",
-			old.Paths().StateDir, old.ID))
+			old.Paths().MetaDir, old.ID))
 	}
 	return errors.Join(errs...)
 }

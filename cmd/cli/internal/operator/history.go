@@ -40,7 +40,7 @@ func (n *Node) History(ctx context.Context, since time.Duration,
 		}
 	}
 	if !own {
-		journal, err := history.Open(blockstore.Disk(), cfg.Paths().StateDir, cfg.ID)
+		journal, err := history.Open(blockstore.Disk(), cfg.Paths().MetaDir, cfg.ID)
 		if err != nil {
 			return nil, nil, fmt.Errorf("history of %s: %w", cfg.ID, err)
 		}

@@ -49,7 +49,7 @@ func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (dir, kept string
 			return "", "", err
 		}
 	}
-	precious := append(cfg.Files(), cfg.Paths().StateDir, n.ConfigFile)
+	precious := append(cfg.Files(), cfg.Paths().MetaDir, n.ConfigFile)
 	// An index may have blocks that all nodes have pruned, and payments that a webhook has not received.
 	index, err := cfg.SQLiteFile()
 	if err != nil {
