@@ -130,9 +130,9 @@ func (r *Refusal) Error() string {
 	return fmt.Sprintf("%s refused: %s (%s)", r.Node, r.Message, r.Code)
 }
 
-// CodeStandby is the code of all answers of a process that waits in the place of its node. Only the admin socket has
-// this code.
-const CodeStandby api.Code = "standby"
+// CodeHalted is the error code with which a halted node responds to every request on its admin socket. The public API
+// never returns it.
+const CodeHalted api.Code = "halted"
 
 // Rejected reports whether err is the answer to a request that has certainly had no effect.
 func Rejected(err error) bool {

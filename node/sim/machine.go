@@ -61,18 +61,18 @@ type server interface {
 
 // process is one run of a node.
 type process struct {
-	m       *machine
-	number  int // of the machine's runs, from 1
-	apps    []chain.App
-	host    *simulated.Host
-	disk    *simulated.Disk
-	clock   *simulated.Clock
-	trace   *bytes.Buffer
-	ctx     context.Context // ends when the process is stopped or killed
-	cancel  context.CancelFunc
-	ended   chan struct{}                    // closed when Run has returned
-	err     error                            // of Run
-	standby atomic.Pointer[recovery.Standby] // runs in the place of the node
+	m      *machine
+	number int // of the machine's runs, from 1
+	apps   []chain.App
+	host   *simulated.Host
+	disk   *simulated.Disk
+	clock  *simulated.Clock
+	trace  *bytes.Buffer
+	ctx    context.Context // ends when the process is stopped or killed
+	cancel context.CancelFunc
+	ended  chan struct{}                       // closed when Run has returned
+	err    error                               // of Run
+	halted atomic.Pointer[recovery.HaltedNode] // set while the node is halted
 
 	mu     sync.Mutex
 	server server // nil while the node opens its directory
@@ -134,7 +134,7 @@ func (p *process) Write(b []byte) (int, error) {
 // execute runs the node until ctx ends or the node fails. A node that fails is started again, as its supervisor does.
 func (m *machine) execute(ctx context.Context, p *process) {
 	defer close(p.ended)
-	err := m.serveOrStandBy(ctx, p)
+	err := m.serveOrHalt(ctx, p)
 	p.err = err
 	failed := err != nil && p.disk.Failed()
 	if failed {

@@ -32,7 +32,7 @@ var meetings = []struct {
 }
 
 // forge sends a survey to a machine, from a stranger's address, and returns the answer. A survey without a cluster gets
-// a later one. The answer is empty if the node stops or leaves its standby at once, and closes the connection.
+// a later one. The response is empty if the node stops or resumes at once, which closes the connection.
 func (p *payer) forge(
 	to *machine, keys *keyring.Ring, s recovery.NodeStatus,
 ) (answer struct{ Survey recovery.NodeStatus }) {
@@ -79,7 +79,7 @@ func bothSitesUseTheRootKey(p *payer, a, b, c *machine) {
 	p.splitByRootKey(a, b, c)
 	p.isolate(c, false)
 	old := []*machine{a, b}
-	if !p.cluster.await("I10: the cluster with the earlier grant halts", func() bool { return allStandBy(old) }) {
+	if !p.cluster.await("I10: the cluster with the earlier grant halts", func() bool { return allHalted(old) }) {
 		return
 	}
 	p.await("the other one raises an alarm", func() bool { return c.reports(api.ReasonOtherCluster) })
@@ -87,7 +87,7 @@ func bothSitesUseTheRootKey(p *payer, a, b, c *machine) {
 	p.nonce--
 
 	// The operator wants the old cluster. That must not make two that sign.
-	if err := a.keep(); err == nil || !strings.Contains(err.Error(), "stop the other cluster") || !allStandBy(old) {
+	if err := a.keep(); err == nil || !strings.Contains(err.Error(), "stop the other cluster") || !allHalted(old) {
 		p.problem("I10: both clusters are kept: %v", err)
 	}
 	p.halt(c)
@@ -114,7 +114,7 @@ func TestClustersWithoutACommonKey(t *testing.T) {
 		c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()
 		p.isolate(c, false)
 		c.start()
-		p.await("the old cluster halts", func() bool { return allStandBy([]*machine{a, b}) })
+		p.await("the old cluster halts", func() bool { return allHalted([]*machine{a, b}) })
 		p.await("the new one raises an alarm", func() bool { return c.reports(api.ReasonOtherCluster) })
 	})
 }
@@ -179,7 +179,7 @@ func replacedKeyHaltsCluster(p *payer, a, b, c *machine) {
 	p.rotate(a, false, true)
 	p.recoverAlone(c)
 	p.isolate(c, false)
-	p.await("all halt", func() bool { return allStandBy(p.machines) })
+	p.await("all halt", func() bool { return allHalted(p.machines) })
 	thiefKeeps := func() {
 		if err := c.keep(); err != nil {
 			p.t.Fatal(err)
@@ -197,7 +197,7 @@ func replacedKeyHaltsCluster(p *payer, a, b, c *machine) {
 		p.problem("F4: both clusters are kept: %v", err)
 		return
 	}
-	p.await("both halt again", func() bool { return allStandBy(p.machines) })
+	p.await("both halt again", func() bool { return allHalted(p.machines) })
 	thiefKeeps()
 	p.halt(c)
 	if err := b.keep(); err != nil {
@@ -223,7 +223,7 @@ func thiefKeepsOtherCluster(p *payer, a, b, c *machine) {
 	p.pay(a, 1)
 	p.recoverAlone(c)
 	p.isolate(c, false)
-	p.await("all halt", func() bool { return allStandBy(p.machines) })
+	p.await("all halt", func() bool { return allHalted(p.machines) })
 
 	remote := c.recoveryConfig(c.run)
 	remote.Peer.Listen = a.config.Peer.Listen
@@ -253,7 +253,7 @@ func powerReturns(p *payer, a, b, c *machine) {
 	}
 	p.await("the old cluster has a leader", func() bool { return allReady(old) })
 	p.isolate(c, false)
-	p.await("the old cluster halts", func() bool { return allStandBy(old) })
+	p.await("the old cluster halts", func() bool { return allHalted(old) })
 	if !p.until(10*time.Second, func() bool { return allReady([]*machine{c}) && c.keeps() }) {
 		p.problem("F4: the recovered cluster does not go on: %s", c.waiting())
 		return
@@ -295,7 +295,7 @@ func oldBlockIsNotFinal(p *payer, a, b, c *machine) {
 }
 
 // The config file of the survivor a still has the replaced node key of c.
-func TestStandbyRefusesRevokedNodeKey(t *testing.T) {
+func TestHaltedNodeRefusesRevokedNodeKey(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
 		stolen := p.replaceNodeKey(c)
 		present := *c.config
@@ -308,7 +308,7 @@ func TestStandbyRefusesRevokedNodeKey(t *testing.T) {
 			return p.until(3*time.Second, func() bool { return slices.Contains(link.Connected(), a.id) })
 		}
 		if connects(stolen) || !connects(present) {
-			p.problem("K8: the standby takes the key of %s from its config file", c.id)
+			p.problem("K8: the halted node takes the key of %s from its config file", c.id)
 		}
 	})
 }

@@ -360,13 +360,13 @@ func (c *cluster) returnPower(first []*machine) {
 	for _, m := range first {
 		m.start()
 	}
-	c.await("I10: one of the two sites halts", func() bool { return allStandBy(first) || allStandBy(c.machines) })
+	c.await("I10: one of the two sites halts", func() bool { return allHalted(first) || allHalted(c.machines) })
 	<-time.After(2 * time.Second)
-	if !allStandBy(first) && !allStandBy(c.machines) {
+	if !allHalted(first) && !allHalted(c.machines) {
 		c.problem("I10: both sites sign")
 	}
 	if !slices.ContainsFunc(first, func(m *machine) bool { return !c.machines[0].holds(m.show().Position.Tip) }) {
-		c.await("F4: the second site goes on", func() bool { return allStandBy(first) && allReady(c.machines) })
+		c.await("F4: the second site goes on", func() bool { return allHalted(first) && allReady(c.machines) })
 	}
 	for _, m := range first {
 		c.halt(m)

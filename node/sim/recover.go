@@ -256,11 +256,11 @@ func (d *disaster) meet(old *judge.History, members, former []*machine) (losers 
 	for _, m := range former {
 		m.start()
 	}
-	if !d.await("I10: the old machines stop signing", func() bool { return allStandBy(former) }) {
+	if !d.await("I10: the old machines stop signing", func() bool { return allHalted(former) }) {
 		return former
 	}
 	if 2*len(former) <= len(d.machines) {
-		if d.until(3*time.Second, func() bool { return allStandBy(members[:1]) }) {
+		if d.until(3*time.Second, func() bool { return allHalted(members[:1]) }) {
 			d.problem("a minority of the old cluster has halted the new one")
 		}
 		return former
@@ -270,7 +270,7 @@ func (d *disaster) meet(old *judge.History, members, former []*machine) (losers 
 		d.await("F4: the new cluster goes on", func() bool { return allReady(members) })
 		return former
 	}
-	if !d.await("I10: the new cluster stops signing", func() bool { return allStandBy(members) }) {
+	if !d.await("I10: the new cluster stops signing", func() bool { return allHalted(members) }) {
 		return former
 	}
 	winners := members
@@ -288,7 +288,7 @@ func (d *disaster) meet(old *judge.History, members, former []*machine) (losers 
 	if err := m.keep(); err != nil {
 		d.problem("recover keep on %s: %v", m.id, err)
 	}
-	d.await("the chosen cluster goes on alone", func() bool { return allReady(winners) && allStandBy(losers) })
+	d.await("the chosen cluster goes on alone", func() bool { return allReady(winners) && allHalted(losers) })
 	return losers
 }
 
@@ -322,7 +322,7 @@ func (d *disaster) ahead(m *machine) bool {
 	return d.lacks(r.Tip())
 }
 
-// holds reports whether the directory of a machine has a block. The node may run or stand by.
+// holds reports whether the directory of a machine has a block. The node may be running or halted.
 func (m *machine) holds(r recovery.Ref) bool {
 	copied := simulated.NewDisk(rand.New(rand.NewPCG(0, 0)))
 	copied.Restore(m.disk.Backup(dataDir))
@@ -376,6 +376,6 @@ func allReady(ms []*machine) bool {
 	return !slices.ContainsFunc(ms, func(m *machine) bool { s := m.server(); return s == nil || s.Ready() != nil })
 }
 
-func allStandBy(ms []*machine) bool {
+func allHalted(ms []*machine) bool {
 	return !slices.ContainsFunc(ms, func(m *machine) bool { return m.waiting() == "" })
 }

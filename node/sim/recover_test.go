@@ -137,7 +137,7 @@ func (p *payer) refuses(rule string, m *machine, o recovery.Options, why string)
 	return true
 }
 
-// answering starts some machines, and waits until their nodes run or stand by.
+// answering starts some machines, and waits until their nodes are running or halted.
 func (p *payer) answering(machines ...*machine) {
 	p.t.Helper()
 	for _, m := range machines {
@@ -389,7 +389,7 @@ func oldMachinesReturn(p *payer, a, b, c *machine) {
 	a.start()
 	halts := func(m *machine) bool {
 		return p.cluster.await("I10: "+m.id+" halts", func() bool {
-			return strings.Contains(m.waiting(), "two histories")
+			return strings.Contains(m.waiting(), "split brain")
 		})
 	}
 	if !halts(a) {

@@ -8,7 +8,7 @@ import (
 	"github.com/baton-ha/baton/node/admin/recovery"
 )
 
-// This file runs the commands of `recover` on a machine, and the standby in the place of its node.
+// This file runs the `recover` commands on a machine, and keeps its node halted when necessary.
 
 // recoveryConfig returns the settings of a process on the machine.
 func (m *machine) recoveryConfig(p *process) recovery.Config {
@@ -27,7 +27,7 @@ func (m *machine) recoverStart(o recovery.Options) (*recovery.Formation, error) 
 	return recovery.Start(context.Background(), m.recoveryConfig(p), o)
 }
 
-// keep runs `recover keep` on a machine whose node runs or stands by.
+// keep runs `recover keep` on a machine whose node is running or halted.
 func (m *machine) keep() error { return recovery.Keep(context.Background(), m.recoveryConfig(m.run)) }
 
 // show runs `recover show`.
@@ -45,22 +45,22 @@ func (m *machine) show() *recovery.Overview {
 	return o
 }
 
-// serveOrStandBy runs the node of a process, and a standby in its place whenever it must not run.
-func (m *machine) serveOrStandBy(ctx context.Context, p *process) error {
+// serveOrHalt runs the node of a process, or a recovery.HaltedNode whenever the node is halted.
+func (m *machine) serveOrHalt(ctx context.Context, p *process) error {
 	for ctx.Err() == nil {
-		if err := m.serve(ctx, p); !errors.Is(err, recovery.ErrStandby) {
+		if err := m.serve(ctx, p); !errors.Is(err, recovery.ErrHalted) {
 			return err
 		}
 		p.mu.Lock()
 		p.server = nil
 		p.mu.Unlock()
-		s, err := recovery.NewStandby(ctx, m.recoveryConfig(p))
+		s, err := recovery.NewHaltedNode(ctx, m.recoveryConfig(p))
 		if err != nil {
 			return err
 		}
-		p.standby.Store(s)
+		p.halted.Store(s)
 		err = s.Run(ctx)
-		p.standby.Store(nil)
+		p.halted.Store(nil)
 		if err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func (m *machine) serveOrStandBy(ctx context.Context, p *process) error {
 	return nil
 }
 
-// waiting returns what the standby of the machine waits for, "" if none runs.
+// waiting returns the reason why the machine's node is halted, or "" if it is not halted.
 func (m *machine) waiting() string {
 	m.mu.Lock()
 	p := m.run
@@ -76,7 +76,7 @@ func (m *machine) waiting() string {
 	if p == nil {
 		return ""
 	}
-	if s := p.standby.Load(); s != nil {
+	if s := p.halted.Load(); s != nil {
 		return s.Waiting()
 	}
 	return ""

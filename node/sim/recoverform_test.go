@@ -42,7 +42,7 @@ func TestCrashInRecoverStart(t *testing.T) {
 				seen["interrupted"] = true
 				process := c.newProcess()
 				if _, err := node.New(process.configure(*c.config)); err == nil ||
-					!strings.Contains(err.Error(), "run it again") || errors.Is(err, recovery.ErrStandby) {
+					!strings.Contains(err.Error(), "run it again") || errors.Is(err, recovery.ErrHalted) {
 					p.t.Fatalf("a node starts after an interruption: %v", err)
 				}
 				process.host.Kill(false)

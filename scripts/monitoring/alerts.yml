@@ -25,13 +25,13 @@ groups:
         annotations:
           summary: "Transactions wait in {{ $labels.job }}, and no block becomes final"
           description: "Run `baton status` and `baton doctor`."
-      - alert: BatonStandby
-        expr: baton_standby == 1
+      - alert: BatonHalted
+        expr: baton_halted == 1
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} stands by"
-          description: "A second cluster of the chain keeps the node from running. Run `baton recover show`."
+          summary: "{{ $labels.instance }} is halted"
+          description: "Possible split brain: a second cluster is running the same chain. Run `baton recover show`."
 
       # The chain has lost blocks, or has begun again.
       - alert: BatonHeightFell

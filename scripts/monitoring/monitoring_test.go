@@ -233,7 +233,7 @@ func TestRealPrometheus(t *testing.T) {
 	promtool(t, string(metrics), "check", "metrics")
 	board := read(t, "grafana.json")
 	for _, name := range regexp.MustCompile(`\b(baton|process)_\w+`).FindAllString(board+read(t, "alerts.yml"), -1) {
-		if name != "baton_standby" { // only a node that stands by has it
+		if name != "baton_halted" { // only a halted node exports it
 			p.await(t, name)
 		}
 	}

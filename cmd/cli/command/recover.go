@@ -121,7 +121,7 @@ func overviewText(o *recovery.Overview) string {
 		"term            %d\ntrusted         %s\n",
 		o.ID, process, clusterText(o.NodeStatus), o.FinalHeight, o.DurableHeight, o.Term, trusted)
 	if o.Waiting != "" {
-		fmt.Fprintf(&b, "stands by       %s\n", o.Waiting)
+		fmt.Fprintf(&b, "halted          %s\n", o.Waiting)
 	}
 	if o.Formation != nil {
 		formed := time.Unix(int64(recovery.FormedIn(o.Formation.Cluster)), 0)
@@ -288,7 +288,7 @@ func newRecoverKeepCmd(p *Program) *cobra.Command {
 	var decision decisionFlags
 	var force bool
 	cmd := &cobra.Command{
-		Use: "keep --chain-id ID", Short: "Decide which of two histories stays", Args: cobra.NoArgs,
+		Use: "keep --chain-id ID", Short: "Resolve a split brain by choosing the cluster to keep", Args: cobra.NoArgs,
 		Long: "A cluster halts when it meets another cluster of its chain that may have replaced it, or that may\n" +
 			"have blocks of its own. Compare them with `baton recover show`. Then run keep on one running node of\n" +
 			"the cluster that stays. That cluster goes on, whatever the other one has reported, and the other\n" +

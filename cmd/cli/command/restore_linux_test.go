@@ -57,7 +57,7 @@ func TestRestoreAfterChangesOfKeys(t *testing.T) {
 	next.wantPaid(4)
 	next.backUp(0)
 
-	// The place has two histories now. Naming the old one does not hide the new cluster.
+	// The store now holds backups of both clusters. Naming the old prefix does not hide the new cluster.
 	_, again := old.successor(1)
 	clitest.MustHave(t, old.fails(again...), last.Prefix, next.backUp(0).Prefix, "name one of the above")
 	clitest.MustHave(t, old.fails(append(again, "--from", old.store+"/"+last.Prefix)...), "answers at")
@@ -65,7 +65,7 @@ func TestRestoreAfterChangesOfKeys(t *testing.T) {
 	// The old machines have no address of the new ones. The new cluster finds and halts them.
 	old.start()
 	for _, host := range old.hosts {
-		eventually(t, "the old node halts", func() bool { return metric(t, at(host), "baton_standby") == "1" })
+		eventually(t, "the old node halts", func() bool { return metric(t, at(host), "baton_halted") == "1" })
 	}
 }
 

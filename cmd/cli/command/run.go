@@ -89,8 +89,8 @@ func newRunCmd(p *Program) *cobra.Command {
 			}
 			cmd.SetContext(parent.Context(cmd.Context()))
 			for err == nil && cmd.Context().Err() == nil {
-				if err = p.runNode(cmd, file, n, parent, traceFile, hangups); errors.Is(err, recovery.ErrStandby) {
-					n, err = p.standBy(cmd, file, parent)
+				if err = p.runNode(cmd, file, n, parent, traceFile, hangups); errors.Is(err, recovery.ErrHalted) {
+					n, err = p.runHalted(cmd, file, parent)
 				}
 			}
 			return err
@@ -264,14 +264,14 @@ func restarts(parent *supervise.Parent, err error) bool {
 	return parent.Restarting() || errors.Is(err, node.ErrStateDamaged) && parent.PID() > 0
 }
 
-// standBy runs in the place of a node until that may run again, and returns the node's files.
-func (p *Program) standBy(cmd *cobra.Command, file string, parent *supervise.Parent) (*config.Node, error) {
+// runHalted keeps the process in the halted state until the node is allowed to run again. It returns the node's files.
+func (p *Program) runHalted(cmd *cobra.Command, file string, parent *supervise.Parent) (*config.Node, error) {
 	files, cfg, err := p.openRecovery(file)
 	if err != nil {
 		return nil, err
 	}
 	cfg.Logger = newLogger(cmd.ErrOrStderr(), files.Config.Log)
-	s, err := recovery.NewStandby(cmd.Context(), cfg)
+	s, err := recovery.NewHaltedNode(cmd.Context(), cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -279,7 +279,7 @@ func (p *Program) standBy(cmd *cobra.Command, file string, parent *supervise.Par
 	go func() { ended <- s.Run(cmd.Context()) }()
 	_ = parent.Ready() // a missing supervisor ends the context
 	for {
-		_ = errors.Join(parent.Status("STANDBY: "+s.Waiting()), parent.Watchdog())
+		_ = errors.Join(parent.Status("HALTED: "+s.Waiting()), parent.Watchdog())
 		select {
 		case <-time.After(reportInterval):
 		case err := <-ended:
@@ -343,7 +343,7 @@ func (p *Program) report(ctx context.Context, parent *supervise.Parent, s Node) 
 		case <-ctx.Done():
 			// In these cases the service goes on.
 			cause := context.Cause(ctx)
-			if !errors.Is(cause, recovery.ErrStandby) && !restarts(parent, cause) {
+			if !errors.Is(cause, recovery.ErrHalted) && !restarts(parent, cause) {
 				_ = parent.Stopping()
 			}
 			return

@@ -188,7 +188,7 @@ func TestRecoverThreeOfFive(t *testing.T) {
 	s.startNode(0)
 	until(t, s.on(0, "status"), "RECOVERING", "Not joined yet: node2. New machines needed: 1", "`baton reinit`",
 		"exit 2")
-	eventually(t, "the other survivor halts", func() bool { return metric(t, at(s.hosts[1]), "baton_standby") == "1" })
+	eventually(t, "the other survivor halts", func() bool { return metric(t, at(s.hosts[1]), "baton_halted") == "1" })
 
 	s.stopNode(0) // node2 was started first this time
 	until(t, s.on(1, "reinit"), "is empty", "exit 0")

@@ -11,7 +11,7 @@ import (
 )
 
 // A node that has halted gives its reason to every command, also if its API needs a token.
-func TestStandbyServesTheAdminSocket(t *testing.T) {
+func TestHaltedNodeServesTheAdminSocket(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -30,9 +30,9 @@ func TestStandbyServesTheAdminSocket(t *testing.T) {
 	old.must(os.WriteFile(old.file(0, "tokens"), []byte(line), 0o600))
 	old.set(0, "api.auth", "tokens")
 	old.start()
-	until(t, old.on(0, "status"), "STANDBY: ", "two histories", "exit 2")
-	clitest.MustHave(t, refused(t, old.on(0, "leader show")...), "two histories")
-	clitest.MustHave(t, refused(t, old.on(0, "reload")...), "two histories")
+	until(t, old.on(0, "status"), "HALTED: ", "split brain", "exit 2")
+	clitest.MustHave(t, refused(t, old.on(0, "leader show")...), "split brain")
+	clitest.MustHave(t, refused(t, old.on(0, "reload")...), "split brain")
 	clitest.MustHave(t, good(t, old.on(0, "history")...), "starts with version") // it works without the node
 
 	// The node takes the socket back.

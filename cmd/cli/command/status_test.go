@@ -80,10 +80,10 @@ Next: Start the silent node, or fix the network. If its machine is lost, and has
 		t.Errorf("status = %+v", got)
 	}
 
-	standby := clitest.Serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		clitest.Reply(t, w, http.StatusServiceUnavailable, api.Unavailable("this chain has two histories").Body())
+	halted := clitest.Serve(t, func(w http.ResponseWriter, _ *http.Request) {
+		clitest.Reply(t, w, http.StatusServiceUnavailable, api.Unavailable("possible split brain").Body())
 	})
-	for url, want := range map[string]string{closedURL(): "NO ANSWER: ", standby: "STANDBY: this chain has two"} {
+	for url, want := range map[string]string{closedURL(): "NO ANSWER: ", halted: "HALTED: possible split brain"} {
 		if code, got, _ := baton(t, "status", "--api", url); code != 2 || !strings.HasPrefix(got, want) {
 			t.Errorf("status ends with %d, and prints %q, want %q", code, got, want)
 		}

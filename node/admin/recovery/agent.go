@@ -26,8 +26,9 @@ import (
 )
 
 var (
-	// ErrStandby is returned when no node may run on a data directory at present. The caller runs a [Standby] instead.
-	ErrStandby = errors.New("the node stands by")
+	// ErrHalted is returned when a possible split brain forbids running a node on the data directory. The caller runs
+	// a [HaltedNode] instead.
+	ErrHalted = errors.New("the node is halted")
 	// ErrForeignImport is returned by Watch when the directory was imported with final blocks that the cluster lacks.
 	ErrForeignImport = errors.New("the data directory was imported with blocks that the cluster does not have")
 )
@@ -72,7 +73,7 @@ type sighting struct {
 	at time.Time
 }
 
-// NewAgent returns the agent of a node. It returns [ErrStandby] if the node must not run. With a nil member
+// NewAgent returns the agent of a node. It returns [ErrHalted] if the node must not run. With a nil member
 // the agent only answers for a node that cannot start yet.
 func NewAgent(cfg Config, store *blockstore.Store, member Member) (*Agent, error) {
 	a, err := newAgent(cfg, store)
@@ -83,7 +84,7 @@ func NewAgent(cfg Config, store *blockstore.Store, member Member) (*Agent, error
 		return nil, fmt.Errorf("data directory %s: %s", cfg.DataDir, a.state.idle())
 	}
 	a.member = member
-	return a, a.standby()
+	return a, a.checkHalted()
 }
 
 func newAgent(cfg Config, store *blockstore.Store) (a *Agent, err error) {
@@ -107,12 +108,12 @@ func newAgent(cfg Config, store *blockstore.Store) (a *Agent, err error) {
 // Protocol returns the value for peer.Config.Shared.
 func (a *Agent) Protocol() *peer.SharedProtocol { return a.client.protocol.ServedBy(a) }
 
-// standby returns ErrStandby with its reason, or nil if a node may run.
-func (a *Agent) standby() error {
+// checkHalted returns ErrHalted, wrapped with the reason for the halt, or nil if the node is allowed to run.
+func (a *Agent) checkHalted() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if why := a.state.idle(); why != "" {
-		return fmt.Errorf("%w: %s", ErrStandby, why)
+		return fmt.Errorf("%w: %s", ErrHalted, why)
 	}
 	return nil
 }
@@ -127,7 +128,7 @@ func (a *Agent) Status() (*NodeStatus, error) {
 	s.Addresses = union(s.Addresses, peerAddrs(s.Members))
 	a.cfg.describe(s)
 	s.Term = max(s.Term, a.marked.Term)
-	if s.Standby = a.member == nil; !s.Standby {
+	if s.Halted = a.member == nil; !s.Halted {
 		s.Leader = a.member.Status().Leader
 	}
 	s.Root = a.keys().root()
@@ -260,13 +261,13 @@ func (a *Agent) save() {
 	wait.Wake(a.changed)
 }
 
-// Watch looks for other clusters of the chain. It returns [ErrStandby] or [ErrForeignImport] as soon as the node has to
+// Watch looks for other clusters of the chain. It returns [ErrHalted] or [ErrForeignImport] as soon as the node has to
 // stop, and nil when ctx ends.
 func (a *Agent) Watch(ctx context.Context) error {
 	if err := a.watchUntil(ctx, true); err != nil {
 		return err
 	}
-	return a.standby()
+	return a.checkHalted()
 }
 
 // watchUntil exchanges statuses until the directory is halted, or no longer halted, or until ctx ends.
@@ -277,7 +278,7 @@ func (a *Agent) watchUntil(ctx context.Context, halted bool) error {
 	defer cancel(nil)
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
-	for (a.standby() != nil) != halted {
+	for (a.checkHalted() != nil) != halted {
 		own, err := a.Status()
 		if err != nil {
 			return err

@@ -38,12 +38,12 @@ func (d Dispute) newer(o Dispute) bool {
 	return cmp.Or(cmp.Compare(d.Round, o.Round), cmp.Compare(d.Serial, o.Serial)) > 0
 }
 
-// String returns the reason of a halt. The operator has to judge the other cluster first: it may be a thief's.
+// String returns the reason for a halt. The operator must check the other cluster first: an attacker may be running it.
 func (d Dispute) String() string {
-	return fmt.Sprintf("all requests are refused, because this chain may have two histories: cluster %v runs it too, "+
-		"after a recovery or with a stolen key; compare them with `recover show`; if your own `recover start` has "+
-		"invited this node, stop it, run `reinit`, and start it; if the right cluster works without this node, "+
-		"retire it; or else run `recover keep` on a node of the right cluster (RECOVERY.md); keep this data "+
+	return fmt.Sprintf("all requests are refused because of a possible split brain: cluster %v also runs this chain, "+
+		"after a recovery or with a stolen key; compare the clusters with `recover show`; if your own `recover "+
+		"start` invited this node, stop it, run `reinit`, and start it; if the right cluster works without this "+
+		"node, retire it; otherwise run `recover keep` on a node of the right cluster (RECOVERY.md); keep this data "+
 		"directory: it may be the last copy",
 		core.ClusterID(d.With))
 }

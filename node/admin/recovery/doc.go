@@ -16,10 +16,10 @@
 //	                  (no node)                          (Agent.Watch)    │ Keep
 //	                                       another cluster │              │
 //	                                                       └─────────> halted
-//	                                                                  (Standby)
+//	                                                                (HaltedNode)
 //
-// No node runs on a directory that has an intent or is halted. [Standby] runs in the place of a halted one: it has no
-// election and no signer.
+// No node runs on a directory that has an intent or is halted. On a halted directory a [HaltedNode] runs instead,
+// which neither takes part in elections nor signs.
 //
 // # Statuses
 //

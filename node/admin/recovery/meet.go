@@ -104,7 +104,7 @@ func weigh(nodes []*NodeStatus, holds func(Ref) bool) finding {
 	if slices.ContainsFunc(nodes, func(s *NodeStatus) bool { return len(s.Problems) > 0 || !holds(s.Position.Tip) }) {
 		return finding{rival: majority(nodes, func(*NodeStatus) bool { return true })}
 	}
-	return finding{ended: majority(nodes, func(s *NodeStatus) bool { return s.Standby && s.idle() != "" })}
+	return finding{ended: majority(nodes, func(s *NodeStatus) bool { return s.Halted && s.idle() != "" })}
 }
 
 // majority reports whether a condition holds for most voters of a cluster, given the statuses of some of its nodes, at

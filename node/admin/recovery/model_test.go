@@ -306,7 +306,7 @@ func TestModelOfTheEnd(t *testing.T) {
 		var halted []*NodeStatus
 		for i, d := range w.disks { // the model is symmetric
 			s := d.status()
-			s.Standby = true
+			s.Halted = true
 			s.Disputes = []Dispute{{}}
 			s.Seats = Seats{Own: core.Inc{byte(i)}, Voters: []core.Inc{{0}, {1}, {2}}}
 			halted = append(halted, s)
@@ -333,7 +333,7 @@ func TestModelOfTheEnd(t *testing.T) {
 func TestOnlyHaltedVotersEndACluster(t *testing.T) {
 	for name, change := range map[string]func(*NodeStatus){
 		"":                         func(*NodeStatus) {},
-		"its node still runs":      func(s *NodeStatus) { s.Standby = false },
+		"its node still runs":      func(s *NodeStatus) { s.Halted = false },
 		"it was kept":              func(s *NodeStatus) { s.Disputes[0].Kept = true },
 		"its directory is new":     func(s *NodeStatus) { s.Seats.Own = core.Inc{9} },
 		"its directory is damaged": func(s *NodeStatus) { s.Problems = []string{"damaged"} },
@@ -345,7 +345,7 @@ func TestOnlyHaltedVotersEndACluster(t *testing.T) {
 		var nodes []*NodeStatus
 		for i := range byte(2) {
 			nodes = append(nodes, &NodeStatus{
-				Standby: true, State: State{Disputes: []Dispute{{}}},
+				Halted: true, State: State{Disputes: []Dispute{{}}},
 				Seats: Seats{Own: core.Inc{i}, Voters: []core.Inc{{0}, {1}, {2}}},
 			})
 		}

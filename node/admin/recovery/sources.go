@@ -183,8 +183,8 @@ func (a *Agent) adoptFinal(ctx context.Context, own, other *NodeStatus, from loc
 		return err
 	}
 	if differs {
-		return fmt.Errorf("its block %d differs from the final one here, so there are two histories: compare them "+
-			"with `recover show`, and recover without the data of one", h)
+		return fmt.Errorf("its block %d differs from this node's final block, which indicates a split brain: "+
+			"compare the two chains with `recover show`, and recover from only one of them", h)
 	}
 	if other.Final.Height <= own.Final.Height && !own.Genesis.IsZero() {
 		return nil

@@ -129,7 +129,7 @@ func (a *Agent) refuseLiving(replies []Reply, o *Options) error {
 		}
 	}
 	// The other nodes keep running. So a majority of them may elect a leader right after it has answered.
-	mayVote := func(s *NodeStatus) bool { return !s.Standby && len(s.Problems) == 0 }
+	mayVote := func(s *NodeStatus) bool { return !s.Halted && len(s.Problems) == 0 }
 	for _, r := range replies {
 		switch s := r.Status; {
 		case s != nil && majority(clusters[s.Cluster], mayVote):

@@ -86,8 +86,9 @@
 // # Admin socket
 //
 // data_dir/admin.sock has mode 0600, so the file system decides who may administer the node. No admin request is served
-// over the network. The socket also serves the API, without tokens and rate limit. A standby answers each request there
-// with its reason. The path of the data directory may be longer than the 107 bytes that a socket's path may have.
+// over the network. The socket also serves the API, without tokens and rate limit. A halted node responds to every
+// request on the socket with the reason for the halt. The path of the data directory may exceed the 107-byte limit on
+// socket paths.
 //
 // # Concurrency
 //

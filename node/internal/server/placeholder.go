@@ -21,8 +21,9 @@ type Waiter interface {
 	Waiting() string
 }
 
-// Placeholder listens on the address of the API while no node runs. It serves /healthz and the metric baton_standby,
-// and answers all other requests with 503 and the reason. So it does on the admin socket, where it needs no token.
+// Placeholder listens on the API address while the node is halted. It serves /healthz and the metric baton_halted, and
+// responds to all other requests with 503 and the reason. It also gives the reason on the admin socket, where no token
+// is required.
 type Placeholder struct {
 	http  *httpserver.Server
 	admin *httpserver.Server
@@ -31,8 +32,8 @@ type Placeholder struct {
 // placeholderConns bounds the connections. The answers take no time.
 const placeholderConns = 256
 
-const standbyMetric = "# HELP baton_standby 1 while a recovery or a second history keeps the node from running.\n" +
-	"# TYPE baton_standby gauge\nbaton_standby 1\n"
+const haltedMetric = "# HELP baton_halted 1 while the node is halted because of a possible split brain.\n" +
+	"# TYPE baton_halted gauge\nbaton_halted 1\n"
 
 // StartPlaceholder listens and serves in the background. ctx bounds only the call itself. socketDir is the directory of
 // the admin socket, or "" for none.
@@ -44,7 +45,7 @@ func StartPlaceholder(ctx context.Context, cfg Config, socketDir string, waiter 
 	}
 	p := &Placeholder{}
 	if socketDir != "" {
-		if p.admin, err = startStandbySocket(ctx, socketDir, waiter, log); err != nil {
+		if p.admin, err = startHaltedSocket(ctx, socketDir, waiter, log); err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
 	}
@@ -62,10 +63,10 @@ func StartPlaceholder(ctx context.Context, cfg Config, socketDir string, waiter 
 			return nil
 		case pathMetrics:
 			w.Header().Set("Content-Type", "text/plain; version=0.0.4")
-			_, err := io.WriteString(w, standbyMetric)
+			_, err := io.WriteString(w, haltedMetric)
 			return err
 		}
-		e := api.Unavailable("the node is in standby")
+		e := api.Unavailable("the node is halted")
 		if _, refusal := rt.guard.check(r, need{anyScope}); refusal == nil {
 			e.Message = waiter.Waiting()
 		}
@@ -89,8 +90,8 @@ func StartPlaceholder(ctx context.Context, cfg Config, socketDir string, waiter 
 	return p, nil
 }
 
-// startStandbySocket answers all requests on the admin socket in dir with [admin.CodeStandby] and the reason.
-func startStandbySocket(ctx context.Context, dir string, waiter Waiter, log zerolog.Logger,
+// startHaltedSocket responds to all requests on the admin socket in dir with [admin.CodeHalted] and the reason.
+func startHaltedSocket(ctx context.Context, dir string, waiter Waiter, log zerolog.Logger,
 ) (*httpserver.Server, error) {
 	l, err := admin.Listen(ctx, dir)
 	if err != nil {
@@ -100,7 +101,7 @@ func startStandbySocket(ctx context.Context, dir string, waiter Waiter, log zero
 	s := newSocketServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rt.serve(w, r, "other", nil, func(http.ResponseWriter, *http.Request) error {
 			e := api.Unavailable(waiter.Waiting())
-			e.Code = admin.CodeStandby
+			e.Code = admin.CodeHalted
 			return e
 		})
 	}), log)

@@ -54,16 +54,16 @@ tests:
               description: "Stop the clients. Start the nodes that have their data, or see RECOVERY.md."
   - interval: 1m
     input_series:
-      - {series: 'baton_standby{job="baton", instance="a"}', values: '_x10 1x20'}
+      - {series: 'baton_halted{job="baton", instance="a"}', values: '_x10 1x20'}
     alert_rule_test:
-      - {alertname: BatonStandby, eval_time: 5m}
-      - alertname: BatonStandby
+      - {alertname: BatonHalted, eval_time: 5m}
+      - alertname: BatonHalted
         eval_time: 12m
         exp_alerts:
           - exp_labels: {job: baton, instance: a, severity: critical}
             exp_annotations:
-              summary: "a stands by"
-              description: "A second cluster of the chain keeps the node from running. Run `baton recover show`."
+              summary: "a is halted"
+              description: "Possible split brain: a second cluster is running the same chain. Run `baton recover show`."
   - interval: 1m
     input_series:
       - {series: 'baton_health{job="baton", instance="a", reason="disk_full"}', values: '0x9 1x20'}

@@ -131,7 +131,7 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Re
 		case err == nil:
 			leaderless = append(leaderless, answer)
 		case refused && refusal.Status == http.StatusServiceUnavailable:
-			refusing = append(refusing, criticalStatus("STANDBY: "+refusal.Message,
+			refusing = append(refusing, criticalStatus("HALTED: "+refusal.Message,
 				"`baton recover show` has the details."))
 		case client.RefusesToken(err):
 			refusing = append(refusing, criticalStatus("REFUSED: "+admin.OneLine(err),

@@ -1,0 +1,80 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+)
+
+// logEvery is how often a HaltedNode logs the reason for the halt.
+const logEvery = 30 * time.Second
+
+// HaltedNode runs instead of the node while a possible split brain keeps its data directory halted (PROTOCOL F4). It
+// exchanges statuses on the peer port, and responds to every client with 503 and the reason for the halt. Create it
+// with NewHaltedNode, and call Run once.
+type HaltedNode struct {
+	agent *Agent
+	link  *peer.Link
+	api   *server.Placeholder
+}
+
+// NewHaltedNode opens the data directory and listens on the peer port, the API port and the admin socket.
+func NewHaltedNode(ctx context.Context, cfg Config) (_ *HaltedNode, err error) {
+	store, err := cfg.openStore()
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, store.Close())
+		}
+	}()
+	h := &HaltedNode{}
+	if h.agent, err = newAgent(cfg, store); err != nil {
+		return nil, err
+	}
+	cfg.Peer.Peers = h.agent.recorded.Contacts(cfg.Peer)
+	cfg.Peer.Shared = h.agent.Protocol()
+	h.link, err = peer.New(cfg.Peer, peer.NoopHandler{}, zerolog.Nop()) //nolint:contextcheck // see Run
+	if err != nil {
+		return nil, fmt.Errorf("peer link: %w", err)
+	}
+	listener := server.Config{API: cfg.API, Limits: cfg.Limits, Net: cfg.Peer.Net, Machines: cfg.Peer.Hosts()}
+	if h.api, err = server.StartPlaceholder(ctx, listener, cfg.SocketDir, h, cfg.Logger); err != nil {
+		return nil, errors.Join(err, h.link.Close())
+	}
+	return h, nil
+}
+
+// Waiting returns what the node waits for.
+func (h *HaltedNode) Waiting() string {
+	a := h.agent
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.state.idle()
+}
+
+// Run returns nil when a node may run on the directory, or when ctx ends. It closes the directory and the ports.
+func (h *HaltedNode) Run(ctx context.Context) error {
+	h.link.Start()
+	err := h.awaitDecision(ctx)
+	h.api.Close(ctx)
+	return errors.Join(err, h.link.Close(), h.agent.store.Close())
+}
+
+// awaitDecision logs the reason for the halt until the halt or ctx ends.
+func (h *HaltedNode) awaitDecision(ctx context.Context) (err error) {
+	for why := h.Waiting(); why != "" && err == nil && ctx.Err() == nil; why = h.Waiting() {
+		h.agent.cfg.Logger.Error().Msg(why)
+		period, cancel := context.WithTimeout(ctx, logEvery)
+		err = h.agent.watchUntil(period, false)
+		cancel()
+	}
+	return err
+}
