@@ -33,7 +33,7 @@ func TestOldNodeKeyAfterRemove(t *testing.T) { mustHaveNoProblems(t, oldKeyAfter
 func (p *payer) replaceNodeKey(m *machine) (old node.Config) {
 	p.t.Helper()
 	old = *m.config
-	p.halt(m)
+	p.shutDown(m)
 	key, i := newKey(2, 3, 9), slices.Index(p.machines, m)
 	m.config.Peer.Key = key
 	m.config.Peer.Peers = slices.Clone(old.Peer.Peers)
@@ -127,7 +127,7 @@ func answerWithRevokedKey(p *payer, a, b, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	present := *c.config
 	file := p.export(a, false)
-	p.halt(a)
+	p.shutDown(a)
 	a.empty()
 	lose(b)
 	p.restoreFiles(c, stolen)
@@ -165,7 +165,7 @@ func thiefVouchesForHimself(p *payer, a, b, c *machine) {
 
 // Only b knows of the revocation: a was off, and has the same chain.
 func firstMemberMissedRevocation(p *payer, a, b, c *machine) {
-	p.halt(a)
+	p.shutDown(a)
 	before := []*simulated.Backup{a.disk.Backup(dataDir), a.disk.Backup(metaDir)}
 	p.answering(a)
 	p.await("all vote", p.allVote)
@@ -204,9 +204,9 @@ func thiefMeetsEmptyNode(p *payer, a, b, c *machine) {
 	file := p.export(a, false)
 	stolen := p.replaceNodeKey(c)
 	p.rotate(a, true, false)
-	p.halt(b)
+	p.shutDown(b)
 	b.empty()
-	p.halt(a)
+	p.shutDown(a)
 	p.restoreFiles(c, stolen)
 	p.recoverAlone(c, file)
 	p.add(b)

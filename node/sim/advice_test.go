@@ -48,7 +48,7 @@ func troublesOfMembers() []trouble {
 		p.form(p.without(lost...)[0], options(lost))
 	}
 	addAgain := each(func(p *payer, m *machine) {
-		p.halt(m)
+		p.shutDown(m)
 		p.add(m)
 		m.start()
 	})
@@ -69,7 +69,7 @@ func troublesOfMembers() []trouble {
 		{
 			api.ReasonNoMajority, "Start the silent machines",
 			[]extent{twoNodes},
-			each(func(p *payer, m *machine) { p.halt(m) }),
+			each(func(p *payer, m *machine) { p.shutDown(m) }),
 			func(p *payer, on []*machine) { p.answering(on...) },
 		},
 		{
@@ -108,12 +108,12 @@ func troublesOfMembers() []trouble {
 			each(func(p *payer, m *machine) {
 				other := *p.genesis
 				other.Created = other.Created.Add(-time.Hour)
-				p.halt(m)
+				p.shutDown(m)
 				m.config.Genesis = &other
 				p.reinit(m)
 			}),
 			each(func(p *payer, m *machine) {
-				p.halt(m)
+				p.shutDown(m)
 				m.config.Genesis = p.genesis
 				p.reinit(m)
 			}),
@@ -123,13 +123,13 @@ func troublesOfMembers() []trouble {
 
 // restoreReplacedDirectory lets a node join with a new data directory, and then starts it on its former disk.
 func restoreReplacedDirectory(p *payer, m *machine) {
-	p.halt(m)
+	p.shutDown(m)
 	data := m.disk.Backup(dataDir)
 	meta := m.disk.Backup(metaDir)
 	p.reinit(m)
 	p.await("the new directory has caught up", p.settled())
 	p.await("the new directory votes", p.allVote)
-	p.halt(m)
+	p.shutDown(m)
 	m.restore(data, meta)
 	m.start()
 }
@@ -329,7 +329,7 @@ func (m *machine) setMessage(name, value string) {
 // reproduce, and crashes. After its restart it cannot know whether that block was committed.
 func stallOnInheritedBlock(p *payer, on []*machine) {
 	p.installNondeterminism()
-	p.halt(on[0])
+	p.shutDown(on[0])
 	running := p.without(on...)
 	p.pay(running[0], 1)
 	leader := p.leader()
@@ -352,7 +352,7 @@ func each(do func(*payer, *machine)) func(*payer, []*machine) {
 func restartWith(change func(*machine)) func(*payer, []*machine) {
 	return each(func(p *payer, m *machine) {
 		p.await("check --stop allows "+m.id, func() bool { return m.mayStop() == nil })
-		p.halt(m)
+		p.shutDown(m)
 		change(m)
 		p.answering(m)
 	})

@@ -43,7 +43,7 @@ func TestSnapshotsLeaveNoGapInBackups(t *testing.T) {
 		saved := backUp(p.leader()).Height
 		d.mark(retainedBlocks + 400) // more than retention keeps, and than the last batch of a backfill adds
 		for _, m := range p.machines {
-			p.halt(m)
+			p.shutDown(m)
 			m.empty()
 			<-time.After(time.Second) // the checker counts an acknowledgement on its way only until the next start
 			m.start()
@@ -85,7 +85,7 @@ func TestPruningWaitsForBackups(t *testing.T) {
 			p.problem("%s has seen no backup, and has pruned up to %d", unsaved.id, base)
 		}
 
-		p.halt(unsaved)
+		p.shutDown(unsaved)
 		unsaved.config.Limits.FreeBytes = 1 << 50
 		unsaved.start()
 		p.await("a node whose disk is full prunes", func() bool {

@@ -103,7 +103,7 @@ var drillEvents = []func(c *cluster, f *Fault, m, other *machine){
 		}
 	},
 	func(c *cluster, _ *Fault, m, _ *machine) { // a new leader that may still lack old blocks and events
-		c.halt(m)
+		c.shutDown(m)
 		m.empty()
 		<-time.After(time.Second) // the checker counts an acknowledgement on its way only until the next start
 		m.start()
@@ -122,7 +122,7 @@ func (d *drill) whole() bool { return d.vote(d.machines) && allReady(d.machines)
 // setUp changes the settings of the nodes.
 func (d *drill) setUp(prunes bool) {
 	for _, m := range d.machines {
-		d.halt(m)
+		d.shutDown(m)
 		m.config.BackedUp = true
 		if prunes {
 			m.config.Retention.Blocks = retainedBlocks
@@ -190,7 +190,7 @@ func (d *drill) restore() error {
 	d.origin = &state.Origin
 	d.writeFiles(state)
 	for _, m := range d.replicas {
-		d.halt(m)
+		d.shutDown(m)
 	}
 	f := d.formCluster(d.machines)
 	if f == nil {

@@ -231,7 +231,7 @@ func (c *cluster) intrude(f *Fault, m, _ *machine) {
 	if rng.IntN(2) == 0 {
 		addr = owner.addr
 		if i := slices.IndexFunc(c.machines, func(m *machine) bool { return m.addr == addr }); i >= 0 {
-			c.halt(c.machines[i])
+			c.shutDown(c.machines[i])
 			defer c.machines[i].start()
 		}
 	}

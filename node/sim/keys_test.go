@@ -103,7 +103,7 @@ func eachHeightHasItsKey(p *payer, a, b, c *machine) {
 }
 
 func voterIsOff(p *payer, a, b, c *machine) {
-	p.halt(c)
+	p.shutDown(c)
 	err := p.rotateAt(b, false, false)
 	if err == nil || !strings.Contains(err.Error(), c.id+":") || !strings.Contains(err.Error(), "--force") {
 		p.problem("K4: without %s: %v", c.id, err)
@@ -119,7 +119,7 @@ func voterIsOff(p *payer, a, b, c *machine) {
 	p.pay(a, 2)
 	c.start()
 	p.await("the voter is back", p.settled())
-	p.halt(a)
+	p.shutDown(a)
 	p.restart(c)
 	p.await("the voter has restarted", func() bool { return allReady([]*machine{b, c}) })
 	p.pay(c, 1)
@@ -327,7 +327,7 @@ func TestStartWithoutTheKey(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, _, c *machine) {
 		p.rotate(a, false, false)
 		p.await("all have the block", p.settled())
-		p.halt(c)
+		p.shutDown(c)
 		ring := c.config.KeyRing()
 		store, err := blockstore.Open(blockstore.Options{Dir: dataDir, FS: c.disk})
 		if err != nil {
@@ -443,7 +443,7 @@ func TestOldNodeKeyIsRefused(t *testing.T) {
 			if err != nil || p.until(5*time.Second, func() bool { return allReady([]*machine{m}) }) {
 				p.problem("%s follows with its old key, or %v", m.id, err)
 			}
-			p.halt(m)
+			p.shutDown(m)
 			cfg.Peer.Key = key
 			cfg.Peer.Peers = slices.Clone(cfg.Peer.Peers)
 			cfg.Peer.Peers[i].PublicKey = publicKey(key)

@@ -90,7 +90,7 @@ func bothSitesUseTheRootKey(p *payer, a, b, c *machine) {
 	if err := a.keep(); err == nil || !strings.Contains(err.Error(), "stop the other cluster") || !allHalted(old) {
 		p.problem("I10: both clusters are kept: %v", err)
 	}
-	p.halt(c)
+	p.shutDown(c)
 	if err := a.keep(); err != nil {
 		p.t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func bothSitesUseTheRootKey(p *payer, a, b, c *machine) {
 func TestClustersWithoutACommonKey(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
 		p.splitByRootKey(a, b, c)
-		p.halt(c)
+		p.shutDown(c)
 		ring, err := c.ring()
 		file := c.config.KeyRing()
 		if err := errors.Join(err, c.disk.Remove(file.Path())); err != nil {
@@ -122,7 +122,7 @@ func TestClustersWithoutACommonKey(t *testing.T) {
 // The new machine b has got only the key of the recovered cluster in its files, and the first member is gone.
 func TestNewMachinesRecognizeTheOldCluster(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
-		p.halt(a)
+		p.shutDown(a)
 		lose(b)
 		p.recoverAlone(c)
 		ring, err := c.ring()
@@ -138,7 +138,7 @@ func TestNewMachinesRecognizeTheOldCluster(t *testing.T) {
 			ring, err := b.ring()
 			return err == nil && ring.Key(first) != nil
 		})
-		p.halt(c)
+		p.shutDown(c)
 		a.start()
 		p.await("the old machine halts", func() bool { return a.waiting() != "" })
 	})
@@ -148,7 +148,7 @@ func TestNewMachinesRecognizeTheOldCluster(t *testing.T) {
 func TestNodeWithRevokedKeyFormsNoCluster(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
 		p.revokeWithout(c, a, b)
-		p.halt(c)
+		p.shutDown(c)
 		p.isolate(c, false)
 		p.refuses("F1", c, options([]*machine{a, b}), "has a leader")
 	})
@@ -199,7 +199,7 @@ func replacedKeyHaltsCluster(p *payer, a, b, c *machine) {
 	}
 	p.await("both halt again", func() bool { return allHalted(p.machines) })
 	thiefKeeps()
-	p.halt(c)
+	p.shutDown(c)
 	if err := b.keep(); err != nil {
 		p.problem("F4: the operator cannot overrule the thief: %v", err)
 		return
@@ -276,7 +276,7 @@ func (m *machine) keeps() bool {
 // third voter is halted, too.
 func oldBlockIsNotFinal(p *payer, a, b, c *machine) {
 	file := p.export(a, false)
-	p.halt(c)
+	p.shutDown(c)
 	third := c.disk.Backup(dataDir)
 	p.loseLeaderAfterReceipt(a, b, c)
 	c.disk.Restore(third)

@@ -27,7 +27,7 @@ func TestMembersLeaveWithoutOldBlocks(t *testing.T) {
 			return !slices.ContainsFunc(members, func(m api.ClusterMember) bool { return !m.Voter || m.Base <= 1 }) &&
 				!slices.ContainsFunc(p.machines, needed)
 		})
-		p.halt(c)
+		p.shutDown(c)
 		remove := api.MemberRequest{Op: api.MemberRemove, ID: c.id}
 		if !p.until(10*time.Second, func() bool { return p.changeMember(remove) == nil }) {
 			p.problem("the dead machine stays: %v", p.changeMember(remove))

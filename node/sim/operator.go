@@ -156,7 +156,7 @@ func (c *cluster) replaceKey(m *machine) {
 	c.until(recoveryLimit, func() bool { return m.node() != nil })
 	l := c.copyFiles(m)
 	files := layout(c.withNewKey(*m.config), m.addr, c.machines)
-	c.halt(m)
+	c.shutDown(m)
 	m.kill(false) // another fault may have restarted it meanwhile
 	other := c.machines[(slices.Index(c.machines, m)+1)%len(c.machines)]
 	if ring, err := other.ring(); err != nil {
@@ -176,7 +176,7 @@ func (c *cluster) replaceMember(f *Fault, m, other *machine) {
 		return
 	}
 	l := c.copyFiles(m)
-	c.halt(m)
+	c.shutDown(m)
 	c.insist(api.MemberRequest{Op: api.MemberRemove, ID: m.id}, func() bool {
 		return c.leader() != nil && !c.isMember(m)
 	})
@@ -369,7 +369,7 @@ func (c *cluster) returnPower(first []*machine) {
 		c.await("F4: the second site goes on", func() bool { return allHalted(first) && allReady(c.machines) })
 	}
 	for _, m := range first {
-		c.halt(m)
+		c.shutDown(m)
 	}
 	if m := c.machines[0]; m.waiting() != "" {
 		if err := m.keep(); err != nil {

@@ -39,7 +39,7 @@ func (p *payer) loseProcessorKey(on []*machine) {
 	p.rotate(on[0], false, false)
 	p.await("all have the rotation", p.settled())
 	for _, m := range on {
-		p.halt(m)
+		p.shutDown(m)
 		p.removeRing(m)
 	}
 	p.answering(on...)
@@ -79,7 +79,7 @@ func TestLeaderWithoutCodeYieldsToLowDisks(t *testing.T) {
 // A node that has installed a snapshot leaves the last free space of its disk to new blocks.
 func TestNoOldBlocksOnALowDisk(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, _, c *machine) {
-		p.halt(c)
+		p.shutDown(c)
 		p.pay(a, 100)
 		c.empty()
 		c.disk.SetFault(simulated.DiskFault{Low: true})
@@ -97,8 +97,8 @@ func TestNoOldBlocksOnALowDisk(t *testing.T) {
 // A client of a cluster without a majority gets the cause, and not only the end of its own time limit.
 func TestClientLearnsOfTheMissingLeader(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
-		p.halt(b)
-		p.halt(c)
+		p.shutDown(b)
+		p.shutDown(c)
 		p.await("the leader has stepped down", func() bool { return a.has(api.ReasonNoMajority) })
 		message := json.RawMessage(`{"type":"note","text":"late"}`)
 		tx, err := client.Build(client.Chain{ID: chainID}, newKey(1, 7, 0), 0, 0, message)
@@ -118,7 +118,7 @@ func TestNondeterminismWithOneNodeDown(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, _, _, _ *machine) {
 		p.installNondeterminism()
 		leader := p.leader()
-		p.halt(p.without(leader)[0])
+		p.shutDown(p.without(leader)[0])
 		err := p.send(leader, nondeterministic, time.Minute)
 		if !client.IsCode(err, api.CodeRejected) {
 			p.t.Fatalf("the transaction is not rejected: %v", err)

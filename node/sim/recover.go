@@ -181,7 +181,7 @@ func (d *disaster) recover() {
 		}
 	}
 	for _, m := range losers {
-		d.halt(m)
+		d.shutDown(m)
 	}
 	for _, m := range append(losers, d.with(joinsLater)...) {
 		if slices.Contains(members, m) {
@@ -201,7 +201,7 @@ func (d *disaster) recover() {
 
 // reinit starts the node of a machine with an empty data directory. It gets new files if its own ones lack a member.
 func (d *disaster) reinit(m *machine) {
-	d.halt(m)
+	d.shutDown(m)
 	m.empty()
 	if d.plan.Thief && slices.ContainsFunc(d.machines, m.misses) {
 		m.wipe()
@@ -220,11 +220,11 @@ func (d *disaster) stopSurvivors() {
 			replica = m
 			height = m.height()
 		}
-		d.halt(m)
+		d.shutDown(m)
 	}
 	for _, m := range d.remaining() {
 		d.final = max(d.final, m.height())
-		d.halt(m)
+		d.shutDown(m)
 		switch fate := d.fates[m]; {
 		case fate == restored:
 			m.disk.Restore(d.copies[m])
@@ -365,8 +365,8 @@ func (c *cluster) await(what string, ok func() bool) bool {
 	return false
 }
 
-// halt stops a machine's process, which must succeed.
-func (c *cluster) halt(m *machine) {
+// shutDown stops a machine's process, which must succeed.
+func (c *cluster) shutDown(m *machine) {
 	if err := m.stop(); err != nil {
 		c.problem("%s stops with %v", m.id, err)
 	}

@@ -66,7 +66,7 @@ func problemsWith(t *testing.T, plan *Plan, tell func(p *payer, a, b, c *machine
 		p.await("all have the blocks", p.settled())
 		tell(p, order[0], order[1], order[2])
 		for _, m := range p.all() {
-			p.halt(m)
+			p.shutDown(m)
 		}
 		<-time.After(2 * time.Minute) // timers that nobody stops
 		problems = strings.Join(p.problems, "\n")
@@ -101,7 +101,7 @@ func options(lost []*machine, archives ...[]byte) (o recovery.Options) {
 // form stops a node, runs `recover start`, starts the node, and waits until it leads.
 func (p *payer) form(m *machine, o recovery.Options) *recovery.Formation {
 	p.t.Helper()
-	p.halt(m)
+	p.shutDown(m)
 	f, err := m.recoverStart(o)
 	if err != nil {
 		p.t.Fatal(err)
@@ -148,7 +148,7 @@ func (p *payer) answering(machines ...*machine) {
 
 // reinit runs `reinit` on a machine, and starts it.
 func (p *payer) reinit(m *machine) {
-	p.halt(m)
+	p.shutDown(m)
 	m.empty()
 	m.start()
 }
@@ -177,7 +177,7 @@ func lose(machines ...*machine) {
 }
 
 func oldClusterLives(p *payer, a, b, c *machine) {
-	p.halt(c)
+	p.shutDown(c)
 	if !p.refuses("F1", c, options(nil), "has a leader") {
 		return
 	}
@@ -191,15 +191,15 @@ func oldClusterLives(p *payer, a, b, c *machine) {
 // Each survivor could form a cluster, and the two would sign different blocks 4.
 func survivorsAreStopped(p *payer, a, b, c *machine) {
 	lose(a)
-	p.halt(b)
-	p.halt(c)
+	p.shutDown(b)
+	p.shutDown(c)
 	p.refuses("F1", b, options([]*machine{a}), "no answer from "+c.id)
 	p.refuses("F1", c, options([]*machine{a}), "no answer from "+b.id)
 }
 
 // The survivor c was down while the cluster got a new machine and made a block. No file of c has that machine.
 func survivorMissedNewMember(p *payer, a, b, c *machine) {
-	p.halt(c)
+	p.shutDown(c)
 	added := p.newProcessor(*a.config)
 	p.machines = append(p.machines, added)
 	*added.config = layout(*added.config, added.addr, p.machines)
@@ -213,7 +213,7 @@ func survivorMissedNewMember(p *payer, a, b, c *machine) {
 	if p.until(10*time.Second, func() bool { return added.reports(api.ReasonRemoved) }) {
 		p.problem("the machine with the best chain is told to stop: %s", added.node().Cluster().Verdict.Text)
 	}
-	p.halt(c)
+	p.shutDown(c)
 	o := options([]*machine{a, b})
 	p.refuses("I16", c, o, strconv.Quote(added.id)+" at")
 	time.AfterFunc(3*time.Second, func() { added.kill(false) }) // after its call, and before it is asked
@@ -226,13 +226,13 @@ func firstMemberDiesDuringFetch(p *payer, a, b, c *machine) {
 	p.pay(a, 2)
 	longer := p.export(a, false)
 	lose(b, c)
-	p.halt(a)
+	p.shutDown(a)
 	p.answering(b)
 	f, err := a.recoverStart(options([]*machine{c}))
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	p.halt(b)
+	p.shutDown(b)
 	store, err := blockstore.Open(blockstore.Options{Dir: dataDir, FS: b.disk})
 	if err != nil {
 		p.t.Fatal(err)
@@ -292,14 +292,14 @@ func durableBlock(p *payer, a, b, c *machine) {
 }
 
 func otherHasMoreBlocks(p *payer, a, b, c *machine) {
-	p.halt(c)
+	p.shutDown(c)
 	p.pay(a, 2)
 	want := a.node().Status().TipHash
 	lose(b)
 	if !p.refuses("I16", c, options([]*machine{b}), fmt.Sprintf("%q at %s has a better", a.id, a.config.Peer.Listen)) {
 		return
 	}
-	p.halt(a)
+	p.shutDown(a)
 	p.answering(c)
 	p.form(a, options([]*machine{b}))
 	p.await("the other survivor names its next step", func() bool { return strings.Contains(c.waiting(), "`reinit`") })
@@ -380,10 +380,10 @@ func emptyNodeJoins(p *payer, a, b, _ *machine) {
 }
 
 func oldMachinesReturn(p *payer, a, b, c *machine) {
-	p.halt(c)
+	p.shutDown(c)
 	p.pay(a, 2)
-	p.halt(b)
-	p.halt(a)
+	p.shutDown(b)
+	p.shutDown(a)
 	p.recoverAlone(c)
 	p.nonce -= 2
 	a.start()
@@ -463,16 +463,16 @@ func TestSecondRecovery(t *testing.T) {
 	}
 	problems := problemsOf(t, func(p *payer, a, b, c *machine) {
 		early := p.export(a, false)
-		p.halt(c)
+		p.shutDown(c)
 		p.pay(a, 45)
 		p.machines = []*machine{a, b}
 		lost := [][]byte{p.export(a, false), p.export(a, true)}
 		p.machines = []*machine{a, b, c}
 		lose(a)
-		p.halt(b)
+		p.shutDown(b)
 		p.recoverAlone(c)
 		p.await("the new cluster has its key", func() bool { return c.height() == 4 })
-		p.halt(c)
+		p.shutDown(c)
 		for _, file := range lost {
 			o := options(nil, file)
 			if _, err := c.recoverStart(o); !errors.Is(err, archive.ErrRefused) || c.show().FinalHeight != 4 {
@@ -485,12 +485,12 @@ func TestSecondRecovery(t *testing.T) {
 		p.add(a)
 		a.start()
 		p.await("two vote", func() bool { return p.vote([]*machine{a, c}) })
-		p.halt(b)
+		p.shutDown(b)
 		lose(a)
 		p.refuses("F2", b, options([]*machine{a}), "an earlier recovery has ended")
 
 		lose(b)
-		p.halt(c)
+		p.shutDown(c)
 		a.wipe()
 		p.recoverAlone(a, early)
 		c.start()
@@ -506,7 +506,7 @@ func TestSecondRecovery(t *testing.T) {
 // A node that has moved is found by gossip, although only its own config has changed.
 func TestMovedNode(t *testing.T) {
 	problems := problemsOf(t, func(p *payer, a, b, c *machine) {
-		p.halt(c)
+		p.shutDown(c)
 		i := slices.Index(p.machines, c)
 		c.addr = netip.MustParseAddr("10.0.0.99")
 		cfg := c.config
@@ -526,7 +526,7 @@ func TestMovedNode(t *testing.T) {
 					return n == nil || n.Cluster().Members[i].API != "http://"+c.apiAddr()
 				})
 			})
-			p.halt(b)
+			p.shutDown(b)
 			p.pay(a, 1)
 			b.start()
 		}

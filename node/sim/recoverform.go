@@ -100,7 +100,7 @@ func (d *disaster) form(members []*machine, first *machine) (*machine, *recovery
 			first.empty()
 		}
 		first = members[i]
-		d.halt(first)
+		d.shutDown(first)
 	}
 	d.problem("F2: each machine names another one with a better chain")
 	return first, nil
@@ -175,7 +175,7 @@ func (d *disaster) formAgain(members []*machine, first *machine, f *recovery.For
 	first.kill(true)
 	var joined []*machine
 	for _, m := range members {
-		d.halt(m)
+		d.shutDown(m)
 		if m != first && m.show().Cluster == f.Cluster {
 			joined = append(joined, m)
 		}
@@ -208,7 +208,7 @@ func (d *disaster) join(m *machine, f *recovery.Formation) {
 		if invited {
 			d.problem("K9: %s is invited with a revoked key", m.id)
 		}
-		d.halt(m)
+		d.shutDown(m)
 		m.wipe()
 		files.ProcessorKey, files.ProcessorKeyFrom = m.config.ProcessorKey, m.config.ProcessorKeyFrom
 		*m.config = layout(files, m.addr, d.machines)

@@ -21,7 +21,7 @@ func TestCrashInRecoverStart(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
-		p.halt(c)
+		p.shutDown(c)
 		old := c.show()
 		p.pay(a, 2)
 		p.machines = []*machine{a, b}
@@ -89,12 +89,12 @@ func TestRecoveryFromReplicas(t *testing.T) {
 		copies := map[*machine]*simulated.Backup{}
 		for i, m := range []*machine{a, b, c} {
 			p.await("the replica has the blocks", p.settled())
-			p.halt(replica)
+			p.shutDown(replica)
 			copies[m] = replica.disk.Backup(dataDir)
 			replica.start()
 			p.pay(a, 2+i)
 		}
-		p.halt(replica)
+		p.shutDown(replica)
 		lose(a, b, c)
 		for m, backup := range copies {
 			m.wipe()
@@ -135,7 +135,7 @@ func TestRecoveryAfterRootRotation(t *testing.T) {
 		p.await("all have the block", p.settled())
 		lose(b, c)
 		c.wipe()
-		p.halt(a)
+		p.shutDown(a)
 		p.answering(b, c)
 		p.refuses("F1", a, options(nil), "name it in --lost")
 		p.form(a, options([]*machine{c}))
@@ -196,7 +196,7 @@ func TestMembersJoinBeforeTheGrant(t *testing.T) {
 		p.rotate(a, false, false)
 		p.await("all have the block", p.settled())
 		loseWithKeys(b, c)
-		p.halt(a)
+		p.shutDown(a)
 		p.removeRing(a)
 		p.answering(b, c)
 		p.form(a, options(nil))
@@ -214,7 +214,7 @@ func TestRecoveryFromALaterState(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
 		behind := map[*machine][]*simulated.Backup{}
 		for _, m := range []*machine{b, c} {
-			p.halt(m)
+			p.shutDown(m)
 			behind[m] = []*simulated.Backup{m.disk.Backup(dataDir), m.disk.Backup(metaDir)}
 			m.start()
 			p.await("all vote", p.allVote)
@@ -245,11 +245,11 @@ func TestRecoveryRefusesAStaleDirectory(t *testing.T) {
 		old := p.export(a, false)
 		p.pay(a, 3)
 		lose(b, c)
-		p.halt(a)
+		p.shutDown(a)
 		volume := a.disk.Backup(dataDir)
 		a.empty()
 		p.recoverAlone(a, old)
-		p.halt(a)
+		p.shutDown(a)
 		a.disk.Restore(volume)
 		o := options([]*machine{b, c})
 		o.Force = recovery.Force{Listener: true, Key: true, Tail: true}
@@ -289,7 +289,7 @@ func TestRepeatedRecoveryNamesTheFirstLoss(t *testing.T) {
 func TestSurvivorMissedARootRotation(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
 		file := p.export(a, false)
-		p.halt(c)
+		p.shutDown(c)
 		p.rotate(a, true, true)
 		p.pay(a, 60)
 		ring, err := a.ring()
@@ -309,7 +309,7 @@ func TestSurvivorMissedARootRotation(t *testing.T) {
 		if p.until(10*time.Second, func() bool { return added.reports(api.ReasonRemoved) }) {
 			p.problem("the machine with the best chain is told to stop: %s", added.node().Cluster().Verdict.Text)
 		}
-		p.halt(c)
+		p.shutDown(c)
 		p.refuses("I16", c, options([]*machine{a, b}), "does not show its chain")
 		c.empty()
 		p.refuses("I16", c, options([]*machine{a, b}, file), "does not show its chain")
@@ -320,8 +320,8 @@ func TestSurvivorMissedARootRotation(t *testing.T) {
 func TestTwoRecoveriesAtOnce(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
 		lose(a)
-		p.halt(b)
-		p.halt(c)
+		p.shutDown(b)
+		p.shutDown(c)
 		var commands sync.WaitGroup
 		for i, m := range []*machine{b, c} {
 			commands.Go(func() {

@@ -162,7 +162,7 @@ func (c *cluster) returnWithDir(f *Fault, m, _ *machine) {
 }
 
 func (c *cluster) restartWith(m *machine, cfg node.Config) {
-	c.halt(m)
+	c.shutDown(m)
 	*m.config = cfg
 	m.start()
 	c.await(m.id+" is ready with another config", func() bool { return allReady([]*machine{m}) })

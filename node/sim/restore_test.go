@@ -26,10 +26,10 @@ func restoreOntoOldDisk(p *payer, a, b, c *machine) {
 	p.pay(a, 2)
 	lose(b, c)
 	b.wipe()
-	p.halt(a)
+	p.shutDown(a)
 	p.answering(b)
 	if p.refuses("F6", a, o, "move both away") {
-		p.halt(b)
+		p.shutDown(b)
 		p.answering(a)
 		p.refuses("F6", b, o, "move both away")
 	}

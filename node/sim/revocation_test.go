@@ -106,7 +106,7 @@ func TestLateAnswerOfARevokedKey(t *testing.T) {
 		cfg.Key = newKey(0, 9, 0)
 		cfg.Peers = nil
 		cfg.Shared = stolenProtocol(c).ServedBy(thief)
-		p.halt(c)
+		p.shutDown(c)
 		cfg.Net = p.net.NewHost("thief", c.addr)
 		link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop())
 		if err != nil {

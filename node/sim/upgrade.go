@@ -43,7 +43,7 @@ func (c *cluster) upgrade(f *Fault, _, _ *machine) {
 }
 
 func (c *cluster) restart(m *machine) {
-	c.halt(m)
+	c.shutDown(m)
 	m.start()
 }
 

@@ -31,7 +31,7 @@ func (p *payer) join(m *machine) {
 func volumesReturn(p *payer, a, b, c *machine) {
 	volumes := map[*machine]*simulated.Backup{}
 	for _, m := range []*machine{a, b} {
-		p.halt(m)
+		p.shutDown(m)
 		volumes[m] = m.disk.Backup(dataDir)
 		m.empty()
 	}
@@ -89,7 +89,7 @@ func (p *payer) markLaterDirectory(m *machine) {
 func TestRecoveryBeginsAboveTheMarker(t *testing.T) {
 	mustHaveNoProblems(t, func(p *payer, a, b, c *machine) {
 		lose(a, b)
-		p.halt(c)
+		p.shutDown(c)
 		p.markLaterDirectory(c)
 		if err := c.tryOpen(); !errors.Is(err, driver.ErrStaleDir) {
 			p.problem("the start with the old directory: %v", err)
