@@ -144,7 +144,7 @@ func (n *Node) collect(ch base.Samples) {
 	gauge("syncing", "1 while a snapshot is being transferred.", base.Truth(syncing))
 	gauge("sync_height", "Height of the snapshot that is, or was last, in transfer.", float64(p.Height))
 	gauge("sync_done", "Part of the snapshot in transfer that has arrived, 0 to 1.", p.Done)
-	gauge("sync_pieces", "Stored pieces of the snapshot in transfer.", float64(p.Pieces))
+	gauge("sync_chunks", "Chunks stored so far from the snapshot that is being transferred.", float64(p.Chunks))
 	gauge("sync_bytes_per_second", "Rate at which the snapshot in transfer arrives.", p.BytesPerSecond)
 	gauge("sync_remaining_seconds", "Estimated time until the snapshot in transfer is complete.", p.Remaining.Seconds())
 	counter("sync_received_bytes_total", "Bytes received in the present or the last snapshot transfer.", p.Bytes)

@@ -72,7 +72,7 @@ type SyncStatus struct {
 	Height         block.Height `json:"height"`
 	Done           float64      `json:"done"` // 0 to 1
 	Bytes          uint64       `json:"bytes"`
-	Pieces         uint64       `json:"pieces"`
+	Chunks         uint64       `json:"chunks"`
 	BytesPerSecond int64        `json:"bytes_per_second"`
 	RemainingMs    int64        `json:"remaining_ms"` // 0 if unknown
 }

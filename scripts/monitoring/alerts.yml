@@ -58,7 +58,7 @@ groups:
           summary: "{{ $labels.instance }} reports {{ $labels.reason }}"
           description: "`baton status` on that machine has the details and the next step."
       - alert: BatonAlarm
-        expr: increase(baton_alarms_total{kind=~"election|replication|old_folder"}[15m]) > 0
+        expr: increase(baton_alarms_total{kind=~"election|replication|old_dir"}[15m]) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has raised an alarm of the kind {{ $labels.kind }}"

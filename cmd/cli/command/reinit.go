@@ -24,7 +24,7 @@ func newReinitCmd(p *Program) *cobra.Command {
 			case err != nil:
 				return err
 			case admin.asJSON:
-				return output.JSON(cmd, map[string]string{"data_dir": dir, "old_folder": kept})
+				return output.JSON(cmd, map[string]string{"data_dir": dir, "old_dir": kept})
 			case kept == "":
 				return output.Text(cmd, "%s is empty: start the node\n", dir)
 			}

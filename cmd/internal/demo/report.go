@@ -42,7 +42,7 @@ type Report struct {
 	MoneyConserved bool             `json:"money_conserved"`
 	NoncesAgree    bool             `json:"nonces_agree"`
 	// DirsGood is true if the data directories were verified after the nodes had stopped.
-	DirsGood bool `json:"folders_good"`
+	DirsGood bool `json:"dirs_good"`
 	// LogErrors are the lines of the nodes' logs that report errors. They are no problems by themselves.
 	LogErrors []string `json:"log_errors"`
 	Events    []Event  `json:"events"`

@@ -113,7 +113,7 @@ var kinds = []kind{
 const (
 	AlarmElection    = "election"
 	AlarmReplication = "replication"
-	AlarmOldDir      = "old_folder"
+	AlarmOldDir      = "old_dir"
 )
 
 func rank(r api.Reason) int {

@@ -178,7 +178,7 @@ func (b *Base) Status(st *chain.State) api.Status {
 	if p, busy := b.Installer.Progress(); busy {
 		out.Syncing = true
 		out.Sync = &api.SyncStatus{
-			Height: p.Height, Done: p.Done, Bytes: p.Bytes, Pieces: p.Pieces,
+			Height: p.Height, Done: p.Done, Bytes: p.Bytes, Chunks: p.Chunks,
 			BytesPerSecond: int64(p.BytesPerSecond), RemainingMs: p.Remaining.Milliseconds(),
 		}
 	}

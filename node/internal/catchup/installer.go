@@ -338,7 +338,7 @@ func (i *Installer) logProgress(ctx context.Context) {
 	for wait.Sleep(ctx, progressEvery) {
 		p := i.deps.States.Progress()
 		i.deps.Logger.Info().Uint64("height", uint64(p.Height)).Float64("done", p.Done).Uint64("bytes", p.Bytes).
-			Uint64("pieces", p.Pieces).Uint64("known", p.Known).Float64("bytes_per_second", p.BytesPerSecond).
+			Uint64("chunks", p.Chunks).Uint64("known", p.Known).Float64("bytes_per_second", p.BytesPerSecond).
 			Dur("remaining", p.Remaining).Msg("sync: state on its way")
 	}
 }

@@ -31,7 +31,7 @@ type blockRequest struct {
 func (s *source) blocks(ctx context.Context, req blockRequest, from, to block.Height,
 	take func(block.Final) error,
 ) error {
-	a, err := s.request(ctx, req.path, rangeQuery(from, to), "", pieceBytes+block.MaxBlockBytes+finalTail+4)
+	a, err := s.request(ctx, req.path, rangeQuery(from, to), "", chunkBytes+block.MaxBlockBytes+finalTail+4)
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (s *source) blocks(ctx context.Context, req blockRequest, from, to block.He
 
 // headers is like blocks, for headers.
 func (s *source) headers(ctx context.Context, from, to block.Height, take func(block.Header) error) error {
-	a, err := s.request(ctx, pathHeaders, rangeQuery(from, to), "", pieceBytes+maxHeaderBytes)
+	a, err := s.request(ctx, pathHeaders, rangeQuery(from, to), "", chunkBytes+maxHeaderBytes)
 	if err != nil {
 		return err
 	}

@@ -150,7 +150,7 @@ func NewClient(cfg ClientConfig) *Client {
 		t.DialContext = cfg.Net.DialContext
 	}
 	return &Client{
-		cfg: cfg, sources: map[string]*source{}, trusted: cfg.Trusted, sizes: sizes{pieceBytes, partBytes},
+		cfg: cfg, sources: map[string]*source{}, trusted: cfg.Trusted, sizes: sizes{chunkBytes, partBytes},
 		defaultClient: &http.Client{Transport: t},
 	}
 }

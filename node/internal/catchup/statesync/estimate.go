@@ -31,7 +31,7 @@ const (
 // chooseMethod returns the method of the transfer, whose difference has so many bytes so far. It decides once, when the
 // difference has cost about as much as the estimate will. So a small difference needs no estimate.
 func (s *scheduler) chooseMethod(a *attempt, fetched int) (method, error) {
-	if m := method(s.method.Load()); m != undecided || fetched <= s.c.sizes.piece/16 {
+	if m := method(s.method.Load()); m != undecided || fetched <= s.c.sizes.chunk/16 {
 		return m, nil
 	}
 	missing, all, err := s.estimateDifference(a)

@@ -160,7 +160,7 @@ func TestFaultyPeer(t *testing.T) {
 				t.Errorf("asked %d times: %s", bad.Load(), log)
 			}
 			if p := c.Progress(); p.Known < 5 {
-				t.Errorf("a large state was fetched as one piece: %+v", p)
+				t.Errorf("a large state was fetched as one chunk: %+v", p)
 			}
 			if strings.Contains(log.String(), `"peer":"good"`) {
 				t.Errorf("the good one is blamed: %s", log)

@@ -66,7 +66,7 @@ func (s *scheduler) fetchDiff(a *attempt) error {
 			s.c.progress.change(func(p *Progress) { p.Linked += linked * task.weight })
 			break
 		}
-		if len(nodes) > 1 && nodes.size() > s.c.sizes.piece {
+		if len(nodes) > 1 && nodes.size() > s.c.sizes.chunk {
 			return s.splitDiff(a, nodes, have)
 		}
 		err = s.fetchNodes(a, missing[:min(len(missing), maxPositions)], nodes)
@@ -181,7 +181,7 @@ func (s *scheduler) fetchNodes(a *attempt, list []nodeRef, nodes nodeSet) error 
 		body.WriteByte('\n')
 	}
 	ans, err := a.src.request(a.ctx, pathNodes, url.Values{"root": {s.root.String()}}, body.String(),
-		pieceBytes+maxNodeBytes)
+		chunkBytes+maxNodeBytes)
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ func (s *scheduler) requestSubtree(a *attempt, pos, from position, hash merkle.H
 	if len(from) > 0 {
 		q.Set("from", from.String())
 	}
-	ans, err := a.src.request(a.ctx, pathState+block.Hash(hash).String(), q, "", pieceBytes+maxNodeBytes)
+	ans, err := a.src.request(a.ctx, pathState+block.Hash(hash).String(), q, "", chunkBytes+maxNodeBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -170,7 +170,7 @@ func (n *nodeStream) large(task *subtreeTask) (merkle.NodeHeader, bool, error) {
 		part /= 16
 	}
 	size := n.scheduler.c.sizes
-	return node, float64(size.piece-n.bytesRead) > here*float64(size.part), nil
+	return node, float64(size.chunk-n.bytesRead) > here*float64(size.part), nil
 }
 
 // splitAtCut splits the subtree in which the answer ends. It stores the children that the answer has completely, starts

@@ -126,11 +126,11 @@ func accounts(n int, seed, round uint64) []merkle.Change {
 }
 
 // small makes a small state count as a large one.
-var small = sizes{piece: 16 << 10, part: 32 << 10}
+var small = sizes{chunk: 16 << 10, part: 32 << 10}
 
 func (w *world) smallServer(i int) *Server {
 	s := w.server(i)
-	s.maxAnswer = small.piece
+	s.maxAnswer = small.chunk
 	return s
 }
 

@@ -16,9 +16,9 @@ type Progress struct {
 	Done, Linked float64
 	// Bytes is the number of received bytes, compressed and without HTTP headers.
 	Bytes uint64
-	// Pieces is the number of stored subtrees and Known the number of known ones. Known grows when large subtrees are
-	// split.
-	Pieces, Known uint64
+	// Chunks is the number of subtrees stored so far, and Known is the number discovered so far. Known grows when
+	// large subtrees are split.
+	Chunks, Known uint64
 	// Nodes is the number of received state nodes.
 	Nodes uint64
 	// BytesPerSecond is the recent rate and Remaining the estimated rest of the time. Both are 0 while unknown.

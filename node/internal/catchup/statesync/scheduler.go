@@ -211,7 +211,7 @@ func (s *scheduler) chooseTask(src *source, now time.Time) *subtreeTask {
 			return task
 		}
 	}
-	expected := max(raceAfter, src.estimate(s.c.sizes.piece))
+	expected := max(raceAfter, src.estimate(s.c.sizes.chunk))
 	for _, task := range s.busy {
 		if task.missingAt[src] || task.claimed || len(task.attempts) != 1 || task.attempts[0].src == src {
 			continue

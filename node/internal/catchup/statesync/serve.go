@@ -241,7 +241,7 @@ func (s *Server) serveBlocks(r *http.Request, _ http.Header, buf []byte) (reply,
 		if err != nil {
 			return reply{}, err
 		}
-		if len(buf) > 0 && len(buf)+f.Block.Size()+finalTail > pieceBytes {
+		if len(buf) > 0 && len(buf)+f.Block.Size()+finalTail > chunkBytes {
 			break
 		}
 		buf = appendFinal(buf, f)
@@ -288,7 +288,7 @@ func (s *Server) serveHeaders(r *http.Request, _ http.Header, buf []byte) (reply
 		to = min(to, tip.Height)
 	}
 	read := 0
-	for h := from; h <= to && r.Context().Err() == nil && len(buf) < pieceBytes-maxHeaderBytes &&
+	for h := from; h <= to && r.Context().Err() == nil && len(buf) < chunkBytes-maxHeaderBytes &&
 		read < headersRead; h++ {
 		b, err := s.cfg.Store.Block(h)
 		if errors.Is(err, blockstore.ErrPruned) {

@@ -87,7 +87,7 @@ type Server struct {
 	cache     *stateCache
 	bodies    sync.Pool // *[]byte of answers
 	encoder   *zstd.Encoder
-	maxAnswer int // pieceBytes
+	maxAnswer int // chunkBytes
 
 	members, others *fairshare.Pool // bound the running requests
 	// bodyTimeout is the time for sending the body of a request.
@@ -116,7 +116,7 @@ func NewServer(cfg ServerConfig) *Server {
 		cfg: cfg, mux: http.NewServeMux(), rate: newRate(cfg.Rate), readRate: newRate(readRateFor(cfg.Rate)),
 		members: fairshare.NewPool(int64(cfg.MaxRequests)), others: fairshare.NewPool(int64(cfg.MaxRequests)),
 		pruneLock: &pruneLock{chain: cfg.Chain, idle: holdIdle, max: holdMax},
-		cache:     &stateCache{store: cfg.Store}, encoder: zip, conns: newConnListener(), maxAnswer: pieceBytes,
+		cache:     &stateCache{store: cfg.Store}, encoder: zip, conns: newConnListener(), maxAnswer: chunkBytes,
 		bodyTimeout: grace,
 		bodies:      sync.Pool{New: func() any { return new([]byte) }},
 	}
@@ -246,7 +246,7 @@ func (s *Server) answer(fn func(r *http.Request, h http.Header, buf []byte) (rep
 		}
 		buf := s.bodies.Get().(*[]byte)
 		defer func() {
-			if cap(*buf) <= 4*pieceBytes {
+			if cap(*buf) <= 4*chunkBytes {
 				s.bodies.Put(buf)
 			}
 		}()

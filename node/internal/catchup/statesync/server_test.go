@@ -42,7 +42,7 @@ func get(t *testing.T, h http.Handler, method, path, body string, head ...string
 }
 
 // A part of the state never changes, and caches can validate it with an ETag.
-func TestPiecesAreImmutable(t *testing.T) {
+func TestChunksAreImmutable(t *testing.T) {
 	w := newWorld(t, 1)
 	b := w.add(accounts(100, 1, 0), 0)
 	s := w.server(0)
@@ -60,7 +60,7 @@ func TestPiecesAreImmutable(t *testing.T) {
 	w.add([]merkle.Change{{Key: accounts(100, 1, 0)[0].Key, Value: []byte("new")}}, 0)
 	if again := get(t, s, http.MethodGet, path, ""); !bytes.Equal(again.Body.Bytes(), first.Body.Bytes()) ||
 		again.Header().Get("Etag") != tag {
-		t.Error("the piece has changed")
+		t.Error("the chunk has changed")
 	}
 	// An unknown root is accepted, because it is only a hint.
 	kid, err := merkle.ReadNode(first.Body.Bytes()[4:4+int(first.Body.Bytes()[2])<<8+int(first.Body.Bytes()[3])], 0)

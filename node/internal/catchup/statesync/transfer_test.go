@@ -359,7 +359,7 @@ func TestTransferIsBounded(t *testing.T) {
 	}
 	t.Log(peak)
 	if most := 16 * maxStreams; peak[many] > most || peak[many] == 0 {
-		t.Errorf("%v pieces were known at a time, want at most %d", peak, most)
+		t.Errorf("%v chunks were known at a time, want at most %d", peak, most)
 	}
 }
 

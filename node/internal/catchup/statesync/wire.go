@@ -26,9 +26,9 @@ const (
 	// headerCluster is the header with the id of the cluster that a member belongs to. Only members receive it.
 	headerCluster = "Baton-Cluster"
 
-	// pieceBytes is the size of an answer. An answer takes no further node, block or header beyond it, but always has
+	// chunkBytes is the size of an answer. An answer takes no further node, block or header beyond it, but always has
 	// one.
-	pieceBytes = 1 << 20
+	chunkBytes = 1 << 20
 	// partBytes is the largest estimated size of a subtree that is fetched as one part. Larger subtrees are split.
 	partBytes = 2 << 20
 	// maxNodeBytes bounds an encoded node.
@@ -53,8 +53,8 @@ func malformed(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", errMalformed, fmt.Sprintf(format, args...))
 }
 
-// sizes has pieceBytes and partBytes. Tests use smaller values.
-type sizes struct{ piece, part int }
+// sizes holds chunkBytes and partBytes. Tests use smaller values.
+type sizes struct{ chunk, part int }
 
 // position is the path from the root to a node: one nibble for each byte, and one hex digit for each nibble in text
 // form.
