@@ -28,7 +28,7 @@ import (
 // backupEvery is the period of the timers.
 const backupEvery = 400 * time.Millisecond
 
-// storage is the backup.Place of a cluster, with the key of its operator.
+// storage is the backup.Store of a cluster, with the key of its operator.
 type storage struct {
 	key backup.Key
 
@@ -71,7 +71,7 @@ func (s *storage) Put(ctx context.Context, name string, r io.Reader) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.writes++; s.failEvery > 0 && s.writes%s.failEvery == 0 {
-		return errors.New("the place fails")
+		return errors.New("the backup store fails")
 	}
 	if err := errors.Join(err, ctx.Err()); err != nil {
 		return err
@@ -155,7 +155,7 @@ func (m *machine) backUp(to *storage) (backup.Result, error) {
 		return backup.Result{}, fmt.Errorf("%s does not run", m.id)
 	}
 	job := backup.Job{
-		Node: backedUpNode{n, p}, Place: to, Recipient: to.key.Identity.Recipient(), Source: to.key.Source, KeepDays: 1,
+		Node: backedUpNode{n, p}, Store: to, Recipient: to.key.Identity.Recipient(), Source: to.key.Source, KeepDays: 1,
 		Scheduled: true,
 	}
 	res, err := job.Run(p.ctx)

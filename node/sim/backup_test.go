@@ -34,7 +34,7 @@ func TestSnapshotsLeaveNoGapInBackups(t *testing.T) {
 		d.setUp(true)
 		d.mark(50)
 		backUp := func(m *machine) api.Backup {
-			res, err := m.backUp(d.place)
+			res, err := m.backUp(d.store)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -56,7 +56,7 @@ func TestSnapshotsLeaveNoGapInBackups(t *testing.T) {
 			})
 		}
 		if newest := backUp(p.leader()); newest.From != 1 {
-			p.problem("the place has %v", newest)
+			p.problem("the store has %v", newest)
 		}
 	})
 }
@@ -71,7 +71,7 @@ func TestPruningWaitsForBackups(t *testing.T) {
 		d.setUp(true)
 		d.mark(50)
 		saved := p.leader()
-		res, err := saved.backUp(d.place)
+		res, err := saved.backUp(d.store)
 		if err != nil {
 			t.Fatal(err)
 		}

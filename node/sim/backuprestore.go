@@ -26,13 +26,13 @@ const retainedBlocks = 1000
 // drill is the course of one restore.
 type drill struct {
 	*disaster
-	place    *storage
+	store    *storage
 	key      ed25519.PrivateKey // of a client whose transactions have events
 	receipts []api.Receipt      // of that client
 }
 
 func (c *cluster) newDrill(f *Fault) *drill {
-	return &drill{disaster: c.newDisaster(f), place: c.newStorage(), key: newKey(c.seed, 8, len(c.histories))}
+	return &drill{disaster: c.newDisaster(f), store: c.newStorage(), key: newKey(c.seed, 8, len(c.histories))}
 }
 
 // restoreAll backs the cluster up while its key, its version and its leader change. Then it loses all machines under
@@ -50,16 +50,16 @@ func (c *cluster) restoreAll(f *Fault, m, other *machine) {
 		d.mark(retainedBlocks + 100)
 		c.restart(other)
 	}
-	d.place.setFailures(oneOf(d.rng, 0, 3, 7))
-	stopTimers := c.startTimers(d.place)
+	d.store.setFailures(oneOf(d.rng, 0, 3, 7))
+	stopTimers := c.startTimers(d.store)
 	for _, i := range d.rng.Perm(len(drillEvents))[:2+d.rng.IntN(3)] {
 		d.mark(5)
 		drillEvents[i](c, f, c.processor(m), other)
 		d.mark(5)
 		c.await("the cluster is whole again", func() bool { return c.active.Load() == 0 && d.whole() })
 	}
-	d.place.setFailures(0)
-	c.await("the place has all blocks", func() bool { return d.savedFrom(1) })
+	d.store.setFailures(0)
+	c.await("the store has all blocks", func() bool { return d.savedFrom(1) })
 	if prunes {
 		c.await("the nodes prune", func() bool { n := other.node(); return n != nil && n.Status().Base > 1 })
 	}
@@ -171,7 +171,7 @@ func (d *drill) savedFrom(height block.Height) bool {
 // restore forms a cluster of new machines from the highest state, or from an older one, and imports the old blocks.
 func (d *drill) restore() error {
 	ctx := context.Background()
-	survey, err := backup.NewSurvey(ctx, d.place, d.place.key.Source)
+	survey, err := backup.NewSurvey(ctx, d.store, d.store.key.Source)
 	if err != nil {
 		return err
 	}
@@ -213,7 +213,7 @@ func (d *drill) restore() error {
 
 // openState opens the highest state, or goes back to an older one. revoked is set if that has needed force.
 func (d *drill) openState(ctx context.Context, survey *backup.Survey) (_ *backup.State, revoked bool, _ error) {
-	key := d.place.key
+	key := d.store.key
 	name, err := survey.State(survey.Prefixes[len(survey.Prefixes)-1], key)
 	if err != nil {
 		return nil, false, err
@@ -258,9 +258,9 @@ func (d *drill) importHistory(first *machine, survey *backup.Survey, saved block
 	var imported api.ImportedHistory
 	for _, prefix := range slices.Backward(survey.Prefixes) {
 		var history bytes.Buffer
-		err := survey.WriteHistory(ctx, &history, prefix, d.place.key)
+		err := survey.WriteHistory(ctx, &history, prefix, d.store.key)
 		if err != nil || len(survey.Faults) > 0 {
-			return errors.Join(err, fmt.Errorf("faults of the place: %q", survey.Faults))
+			return errors.Join(err, fmt.Errorf("faults in the backup store: %q", survey.Faults))
 		}
 		_, _ = n.ImportHistory(ctx, bytes.NewReader(history.Bytes()[:d.rng.IntN(history.Len())])) // ssh breaks
 		if imported, err = n.ImportHistory(ctx, &history); err != nil {

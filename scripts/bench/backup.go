@@ -73,10 +73,10 @@ func (b *backupBench) path(name string) string { return filepath.Join(b.dir, nam
 func (b *backupBench) configure(ctx context.Context) error {
 	recipient, _, err := b.command(ctx, "key", "backup", "--genesis", b.path("baton/genesis.json"), "--out", b.path("key"))
 	for _, n := range b.Nodes {
-		err = errors.Join(err, n.Configure("backup", "to", b.path("place")),
+		err = errors.Join(err, n.Configure("backup", "to", b.path("store")),
 			n.Configure("backup", "recipient", string(bytes.TrimSpace(recipient))))
 	}
-	return errors.Join(err, os.Mkdir(b.path("place"), 0o700))
+	return errors.Join(err, os.Mkdir(b.path("store"), 0o700))
 }
 
 // command runs baton with the priority of baton-backup.service. It returns the output, and the CPU time in seconds.
@@ -103,7 +103,7 @@ func (b *backupBench) measure(ctx context.Context, length uint64, rounds int) er
 		_, _, errOld := b.backUp(ctx, st.leader)
 		errGrow := b.grow(ctx, st.leader, newBlocks)
 		took, size, errRun := b.backUp(ctx, st.leader)
-		_, restore, errRestore := b.command(ctx, "restore", "--from", b.path("place"), "--key", b.path("key"),
+		_, restore, errRestore := b.command(ctx, "restore", "--from", b.path("store"), "--key", b.path("key"),
 			"--hosts", "127.0.0.1", "--force", "listener", "--out", b.path("restored"))
 		quiet, during, errLatency := b.latencies(ctx, st.leader)
 		if err := errors.Join(errOld, errGrow, errRun, errRestore, errLatency, os.RemoveAll(b.path("restored"))); err != nil {

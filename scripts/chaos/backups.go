@@ -21,7 +21,7 @@ const backupEvery = 30 * time.Second
 // backups are those of a soak run.
 type backups struct {
 	cl           *cluster.Cluster
-	place        cluster.Backups
+	store        cluster.Backups
 	runs, failed atomic.Int64
 }
 
@@ -48,7 +48,7 @@ func (b *backups) runTimers(ctx context.Context) {
 // because saveLast catches up.
 func (b *backups) checkTimers(tip client.Height) *judge.Verdict {
 	v := judge.NewVerdict("the scheduled backups go on during faults", "F7")
-	saved := b.place.HighestState()
+	saved := b.store.HighestState()
 	if saved < tip/2 {
 		v.Fail("the highest state is that of block %d, of %d", saved, tip)
 	}
@@ -74,7 +74,7 @@ func (b *backups) checkRestore(ctx context.Context, c *judge.Chain, fund map[str
 ) *judge.Verdict {
 	v := judge.NewVerdict("a restore of the last backup gives each node the last block and all balances", "F7")
 	began := time.Now()
-	restored, err := b.cl.Restore(ctx, b.place)
+	restored, err := b.cl.Restore(ctx, b.store)
 	if err != nil {
 		v.Fail("%v", err)
 		return v
@@ -87,7 +87,7 @@ func (b *backups) checkRestore(ctx context.Context, c *judge.Chain, fund map[str
 	began = time.Now()
 	imported := ""
 	if err == nil {
-		imported, err = restored.ImportBlocks(ctx, b.place)
+		imported, err = restored.ImportBlocks(ctx, b.store)
 	}
 	if err == nil {
 		// The node takes a block only if the next one names its hash, so the first block vouches for all.

@@ -54,9 +54,9 @@ func newSoak(ctx context.Context, cl *cluster.Cluster) (*soak, error) {
 	for _, n := range s.sampled() {
 		s.usage.Nodes = append(s.usage.Nodes, n.ID)
 	}
-	place, err := cl.SetUpBackups(ctx)
+	store, err := cl.SetUpBackups(ctx)
 	s.backups.cl = cl
-	s.backups.place = place
+	s.backups.store = store
 	err = errors.Join(err, s.archive.Configure("sync", "mode", "block"))
 	var keys []string
 	for _, c := range []struct {

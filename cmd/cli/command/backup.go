@@ -64,8 +64,9 @@ func (p *Program) genesisSource(g *chain.Genesis) (block.Hash, error) {
 	return executor.GenesisSource(), nil
 }
 
-// openPlace opens a directory or an s3:// URL. c is the config whose backup.to that is, or else nil.
-func (p *Program) openPlace(location string, c *config.Config) (backup.Place, error) {
+// openStore opens the backup store at a directory path or an s3:// URL. If location comes from backup.to, c is the
+// config that contains it; otherwise c is nil.
+func (p *Program) openStore(location string, c *config.Config) (backup.Store, error) {
 	if !settings.IsBucketURL(location) {
 		if c != nil {
 			location = c.Resolve(location)
@@ -76,11 +77,11 @@ func (p *Program) openPlace(location string, c *config.Config) (backup.Place, er
 	if len(stores) == 0 {
 		return nil, operator.MissingModule(location, "s3")
 	}
-	store, err := config.ObjectStoreOptions(c, os.Getenv)
+	options, err := config.ObjectStoreOptions(c, os.Getenv)
 	if err != nil {
 		return nil, err
 	}
-	return stores[0].OpenBucket(location, store)
+	return stores[0].OpenBucket(location, options)
 }
 
 func newBackupCmd(p *Program) *cobra.Command {
@@ -161,7 +162,7 @@ func (n *backupNode) prepare(job *backup.Job) (err error) {
 	if job.Source, err = p.genesisSource(g); err != nil {
 		return err
 	}
-	job.Place, err = p.openPlace(section.To, n.config)
+	job.Store, err = p.openStore(section.To, n.config)
 	return err
 }
 
@@ -213,10 +214,10 @@ func (p *Program) refuseBackedUp(ctx context.Context, file string) error {
 	}
 	to := files.Config.Backup.To
 	source, errSource := p.genesisSource(files.Genesis)
-	place, errPlace := p.openPlace(to, files.Config)
+	store, errStore := p.openStore(to, files.Config)
 	var survey *backup.Survey
-	if err = errors.Join(errSource, errPlace); err == nil {
-		survey, err = backup.NewSurvey(ctx, place, source)
+	if err = errors.Join(errSource, errStore); err == nil {
+		survey, err = backup.NewSurvey(ctx, store, source)
 	}
 	if err != nil {
 		return fmt.Errorf("no new chain begins: backup.to cannot be read, and may have a backup of this chain: %w", err)

@@ -42,19 +42,19 @@ func (s *site) warns(args ...string) string {
 	return stdout.String() + stderr.String()
 }
 
-func (s *site) place() backup.Place {
-	place, err := s.program.openPlace(s.store, nil)
+func (s *site) openStore() backup.Store {
+	store, err := s.program.openStore(s.store, nil)
 	s.must(err)
-	return place
+	return store
 }
 
 func (s *site) verify() []string {
 	return []string{"backup", "verify", "--from", s.store, "--key", s.key}
 }
 
-// files returns the names of the files in a directory of the place.
+// files returns the names of the files in a directory of the store.
 func (s *site) files(dir string) []string {
-	names, err := s.place().List(s.t.Context(), dir)
+	names, err := s.openStore().List(s.t.Context(), dir)
 	s.must(err)
 	for i, name := range names {
 		names[i] = dir + "/" + name
@@ -63,7 +63,7 @@ func (s *site) files(dir string) []string {
 }
 
 func (s *site) read(name string) []byte {
-	file, err := s.place().Open(s.t.Context(), name)
+	file, err := s.openStore().Open(s.t.Context(), name)
 	s.must(err)
 	data, err := io.ReadAll(file)
 	s.must(errors.Join(err, file.Close()))
@@ -71,7 +71,7 @@ func (s *site) read(name string) []byte {
 }
 
 func (s *site) put(name string, data []byte) {
-	s.must(s.place().Put(s.t.Context(), name, bytes.NewReader(data)))
+	s.must(s.openStore().Put(s.t.Context(), name, bytes.NewReader(data)))
 }
 
 // openState opens the highest state.
@@ -79,7 +79,7 @@ func (s *site) openState() *backup.State {
 	file, err := s.program.LoadBackupKey(s.key)
 	s.must(err)
 	key := backup.Key(file)
-	survey, err := backup.NewSurvey(s.t.Context(), s.place(), key.Source)
+	survey, err := backup.NewSurvey(s.t.Context(), s.openStore(), key.Source)
 	s.must(err)
 	name, err := survey.State("", key)
 	s.must(err)
@@ -102,9 +102,9 @@ func (s *site) importBlocks(prefix string) string {
 	return s.good(s.importCommand(prefix)...)
 }
 
-// dying is a place whose client is killed after some writes.
+// dying is a store whose client is killed after some writes.
 type dying struct {
-	backup.Place
+	backup.Store
 	left int
 	kill context.CancelFunc
 }
@@ -115,7 +115,7 @@ func (d *dying) Put(ctx context.Context, name string, r io.Reader) error {
 		r = io.MultiReader(io.LimitReader(r, 100), iotest.ErrReader(ctx.Err()))
 	}
 	d.left--
-	return d.Place.Put(context.WithoutCancel(ctx), name, r)
+	return d.Store.Put(context.WithoutCancel(ctx), name, r)
 }
 
 func TestBackupIsKilledAtEachFile(t *testing.T) {
@@ -135,7 +135,7 @@ func TestBackupIsKilledAtEachFile(t *testing.T) {
 		var job backup.Job
 		s.must(node.prepare(&job))
 		ctx, kill := context.WithCancel(t.Context())
-		job.Place = &dying{job.Place, written, kill}
+		job.Store = &dying{job.Store, written, kill}
 		_, err := job.Run(ctx)
 		if kill(); (err == nil) != (written == 2) {
 			t.Errorf("after %d files: %v", written, err)
@@ -148,7 +148,7 @@ func TestBackupIsKilledAtEachFile(t *testing.T) {
 	s.pay()
 	var job backup.Job
 	s.must(node.prepare(&job))
-	job.Place = failingSegments{job.Place}
+	job.Store = failingSegments{job.Store}
 	if res, err := job.Run(t.Context()); err == nil || res.Newest.Height != 6 {
 		t.Errorf("%+v: %v", res, err)
 	}
@@ -157,14 +157,14 @@ func TestBackupIsKilledAtEachFile(t *testing.T) {
 	clitest.MustHave(t, s.good(s.verify()...), "the state of block 6, and the blocks from 1 on")
 }
 
-// failingSegments is a place that takes only states.
-type failingSegments struct{ backup.Place }
+// failingSegments is a store that accepts only states.
+type failingSegments struct{ backup.Store }
 
 func (f failingSegments) Put(ctx context.Context, name string, r io.Reader) error {
 	if strings.Contains(name, "/blocks/") {
 		return errors.New("no space")
 	}
-	return f.Place.Put(ctx, name, r)
+	return f.Store.Put(ctx, name, r)
 }
 
 func TestBackupWithBadFiles(t *testing.T) {
@@ -209,7 +209,7 @@ func TestBackupWithBadFiles(t *testing.T) {
 	misdated := prefix + "/states/000000000099-20200101T000000.000Z-node1"
 	s.put(misdated, whole)
 	clitest.MustHave(t, s.fails(restore()...), "not the newest one", misdated, highest)
-	s.must(s.place().Delete(t.Context(), misdated))
+	s.must(s.openStore().Delete(t.Context(), misdated))
 
 	// An old state does not pass for a new one, and no name keeps a node from saving its blocks.
 	renamed := prefix + "/states/000000000099-" + time.Now().UTC().Format("20060102T150405.000Z") + "-node1"
@@ -221,12 +221,12 @@ func TestBackupWithBadFiles(t *testing.T) {
 	if res := s.backUp(0); res.Blocks != 1 || res.Newest.Height != 4 {
 		t.Errorf("%+v", res)
 	}
-	s.must(errors.Join(s.place().Delete(t.Context(), renamed), s.place().Delete(t.Context(), claim)))
+	s.must(errors.Join(s.openStore().Delete(t.Context(), renamed), s.openStore().Delete(t.Context(), claim)))
 
 	// Foreign files change nothing.
 	s.put(prefix+"/states/notes.txt", whole)
 	clitest.MustHave(t, s.warns(s.verify()...), "is good", "notes.txt")
-	s.must(s.place().Delete(t.Context(), prefix+"/states/notes.txt"))
+	s.must(s.openStore().Delete(t.Context(), prefix+"/states/notes.txt"))
 
 	// A bad segment prevents no restore, and a node replaces it.
 	segments := s.files(s.files(prefix + "/blocks")[0])
@@ -234,9 +234,9 @@ func TestBackupWithBadFiles(t *testing.T) {
 	s.put(segments[1], s.read(segments[1])[:300])
 	s.good(restore()...)
 	clitest.MustHave(t, s.fails(s.verify()...), path.Base(segments[1]), "can be restored", "--recheck")
-	s.must(s.place().Delete(t.Context(), segments[1]))
+	s.must(s.openStore().Delete(t.Context(), segments[1]))
 	clitest.MustHave(t, s.fails(s.verify()...), "block 2 is missing")
-	s.must(s.place().Delete(t.Context(), segments[0]))
+	s.must(s.openStore().Delete(t.Context(), segments[0]))
 	clitest.MustHave(t, s.fails(s.verify()...), "block 2 is missing") // although no lower one shows that
 	if res := s.backUp(0, "--recheck"); res.Blocks != 2 {
 		t.Errorf("%+v", res)
@@ -283,9 +283,9 @@ func TestBackupsGoOnAfterTrouble(t *testing.T) {
 		t.Errorf("the metric is %v after %+v", got, first)
 	}
 
-	// The place has lost everything.
+	// The store has lost everything.
 	for _, name := range append(s.files(s.files(first.Prefix + "/blocks")[0]), first.State) {
-		s.must(s.place().Delete(t.Context(), name))
+		s.must(s.openStore().Delete(t.Context(), name))
 	}
 	last := s.backUp(0, "--scheduled")
 	clitest.MustHave(t, s.good(s.verify()...), "the state of block 2, and the blocks from 1 on")

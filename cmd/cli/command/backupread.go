@@ -27,41 +27,41 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// placeFlags select something in the place of the backups, and the key for it.
-type placeFlags struct {
+// storeFlags select a backup store, or a prefix or state within it, and the backup key.
+type storeFlags struct {
 	program       *Program
 	from, keyFile string
 
 	// read sets these.
 	key         backup.Key
-	place, name string // the two parts of from
+	store, name string // the two parts of from
 	survey      *backup.Survey
 }
 
-const placeHelp = "--from is the directory or s3://BUCKET/PATH of backup.to, one of its prefixes, or one state.\n" +
-	"Where that leaves a doubt, the command lists the choices. PREFIX/states lists all states. The\n" +
-	"standard AWS environment variables configure an object store."
+const storeHelp = "--from names the backup store (the directory or s3://BUCKET/PATH in backup.to), one of its\n" +
+	"prefixes, or a single state. If that is ambiguous, the command lists the choices. PREFIX/states\n" +
+	"lists all states. For S3, set the standard AWS environment variables."
 
-func (f *placeFlags) add(cmd *cobra.Command, p *Program) {
+func (f *storeFlags) add(cmd *cobra.Command, p *Program) {
 	f.program = p
-	flagset.RequireString(cmd, &f.from, "from", "the place of backup.to, one of its prefixes, or a state (required)")
+	flagset.RequireString(cmd, &f.from, "from", "the backup store, one of its prefixes, or a state (required)")
 	flagset.RequireString(cmd, &f.keyFile, "key", "file of the backup key (required)")
 }
 
-// read surveys the place and calls use. Then it prints the faults that both have found, and the choices if use has
+// read surveys the store and calls use. Then it prints the faults that both have found, and the choices if use has
 // returned some.
-func (f *placeFlags) read(cmd *cobra.Command, use func() error) error {
+func (f *storeFlags) read(cmd *cobra.Command, use func() error) error {
 	key, err := f.program.LoadBackupKey(f.keyFile)
 	if err != nil {
 		return err
 	}
 	f.key = backup.Key(key)
-	f.place, f.name = backup.Split(f.from)
-	place, err := f.program.openPlace(f.place, nil)
+	f.store, f.name = backup.Split(f.from)
+	store, err := f.program.openStore(f.store, nil)
 	if err != nil {
 		return err
 	}
-	if f.survey, err = backup.NewSurvey(cmd.Context(), place, key.Source); err != nil {
+	if f.survey, err = backup.NewSurvey(cmd.Context(), store, key.Source); err != nil {
 		return err
 	}
 	err = use()
@@ -75,20 +75,20 @@ func (f *placeFlags) read(cmd *cobra.Command, use func() error) error {
 	return err
 }
 
-// location returns the value of --from for a name in the place.
-func (f *placeFlags) location(name string) string {
-	return strings.TrimSuffix(f.place, "/") + "/" + name
+// location returns the value of --from for a name in the store.
+func (f *storeFlags) location(name string) string {
+	return strings.TrimSuffix(f.store, "/") + "/" + name
 }
 
 // stateFlags select a state of a backup.
 type stateFlags struct {
-	placeFlags
+	storeFlags
 	rotations operator.KeysFile
 	asJSON    bool
 }
 
 func (f *stateFlags) add(cmd *cobra.Command, p *Program) {
-	f.placeFlags.add(cmd, p)
+	f.storeFlags.add(cmd, p)
 	addKeys(cmd, &f.rotations)
 	flagset.AddJSON(cmd, &f.asJSON)
 }
@@ -181,10 +181,10 @@ func (f *stateFlags) describe(s *backup.State) (v *verifiedState, err error) {
 func newBackupVerifyCmd(p *Program) *cobra.Command {
 	var f stateFlags
 	cmd := &cobra.Command{
-		Use: "verify --from PLACE --key FILE", Short: "Check that a backup can be restored", Args: cobra.NoArgs,
+		Use: "verify --from STORE --key FILE", Short: "Check that a backup can be restored", Args: cobra.NoArgs,
 		Long: "verify installs the highest state as a restore does, and follows the hashes of all older blocks\n" +
 			"and events. It fails if a file is damaged or missing, and names that file. It needs no node,\n" +
-			"but room for the state in $TMPDIR.\n\n" + placeHelp,
+			"but room for the state in $TMPDIR.\n\n" + storeHelp,
 		Example: "  baton backup verify --from /mnt/backup/mychain --key backup.key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			verify := func(v *verifiedState, installed *chain.State) (err error) {
@@ -205,13 +205,13 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 }
 
 func newBackupBlocksCmd(p *Program) *cobra.Command {
-	var f placeFlags
+	var f storeFlags
 	cmd := &cobra.Command{
 		Use: "blocks --from PREFIX --key FILE", Short: "Write the old blocks of a backup to stdout", Args: cobra.NoArgs,
 		Long: "blocks decrypts the blocks and events of one prefix, for `baton block import` on a node of a\n" +
 			"restored cluster. Pipe them into `ssh root@NODE baton block import --in -`, so the backup key stays\n" +
 			"off the nodes. It names damaged files, and goes on.\n\n" +
-			placeHelp,
+			storeHelp,
 		Example: "  baton backup blocks --from PREFIX --key backup.key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return f.read(cmd, func() error {

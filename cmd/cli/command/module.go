@@ -45,7 +45,7 @@ type NodeModule interface {
 
 // ObjectStore is a [Module] that opens the bucket of an s3:// URL.
 type ObjectStore interface {
-	OpenBucket(url string, store settings.ObjectStore) (backup.Place, error)
+	OpenBucket(url string, options settings.ObjectStore) (backup.Store, error)
 }
 
 // Node is a *node.Node or a *node.Replica. A module asserts the further methods that it needs.

@@ -16,13 +16,13 @@ func TestOldBackups(t *testing.T) {
 	if *backupName != "" {
 		writeBackup(t, filepath.Join("testdata", "backups", *backupName))
 	}
-	places, err := filepath.Glob("testdata/backups/*")
-	if err != nil || len(places) == 0 {
-		t.Fatal(places, err)
+	stores, err := filepath.Glob("testdata/backups/*")
+	if err != nil || len(stores) == 0 {
+		t.Fatal(stores, err)
 	}
-	for _, place := range places {
-		s := &site{t: t, program: batonProgram(), store: place, key: filepath.Join(t.TempDir(), "key")}
-		s.copySecret(filepath.Join(place, "test.key"), s.key)
+	for _, store := range stores {
+		s := &site{t: t, program: batonProgram(), store: store, key: filepath.Join(t.TempDir(), "key")}
+		s.copySecret(filepath.Join(store, "test.key"), s.key)
 		clitest.MustHave(t, s.good(s.verify()...), "mine has the state of block 3, and the blocks from 1 on")
 		next, restore := s.successor(1)
 		s.good(append(restore, "--force", "listener")...) // another test may listen at the recorded address

@@ -52,14 +52,14 @@ type restoreFlags struct {
 func newRestoreCmd(p *Program) *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
-		Use: "restore --from PLACE --key FILE --hosts a,b,c --out DIR", Args: cobra.NoArgs,
+		Use: "restore --from STORE --key FILE --hosts a,b,c --out DIR", Args: cobra.NoArgs,
 		Short: "Write the files of new machines after all old ones are lost",
 		Long: "restore verifies a state of `baton backup`, and executes nothing. It writes DIR/nodeI, the config\n" +
 			"directory of each host, with new node keys and a new gossip key, and DIR/restored with the state.\n" +
 			"These files alone form no cluster: run `baton recover start --restored` on one machine, as\n" +
 			"BACKUP.md shows. The old blocks follow with `baton backup blocks`.\n\n" +
 			"Both commands refuse while an old node answers. They cannot see machines behind a cut network:\n" +
-			"switch those off first. All that happened after the backup is lost.\n\n" + placeHelp,
+			"switch those off first. All that happened after the backup is lost.\n\n" + storeHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if len(f.hosts) == 0 {
 				return errors.New("--hosts is empty: name the address of each new machine")

@@ -298,7 +298,7 @@ func TestRestoreOfAnOlderState(t *testing.T) {
 	third.wantPaid(5)
 }
 
-// A thief has a copy of a node's files, and may write to the place.
+// An attacker has a copy of a node's files, and write access to the backup store.
 func TestRestoreRefusesAForgedState(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// site is a cluster whose nodes back up to one place.
+// site is a cluster whose nodes share one backup store.
 type site struct {
 	t                     *testing.T
 	program               *Program

@@ -17,7 +17,7 @@ var _ command.ObjectStore = Module{}
 func (Module) Name() string { return "s3" }
 
 // OpenBucket implements [command.ObjectStore].
-func (Module) OpenBucket(url string, store settings.ObjectStore) (backup.Place, error) {
+func (Module) OpenBucket(url string, store settings.ObjectStore) (backup.Store, error) {
 	bucket, err := s3.Open(url, s3.Options(store))
 	if err != nil {
 		return nil, err

@@ -82,27 +82,27 @@ func TestSplit(t *testing.T) {
 		"s3://b/" + prefix + "/states":        {"s3://b/", prefix + "/states"},
 		"s3://b/c/" + prefix + "/states/12-x": {"s3://b/c/", prefix + "/states/12-x"},
 	} {
-		if place, name := Split(location); [2]string{place, name} != want {
-			t.Errorf("%s: %q and %q", location, place, name)
+		if store, name := Split(location); [2]string{store, name} != want {
+			t.Errorf("%s: %q and %q", location, store, name)
 		}
 	}
 }
 
 func TestOrderOfPrefixes(t *testing.T) {
 	want := []string{"0-ffffffff-4567cdef", "9-0123abcd-4567cdef", "12-0123abcd-4567cdef", "20-00000000-4567cdef"}
-	place := newNamesOnly()
-	place.dirs[""] = slices.Sorted(slices.Values(want))
+	store := newNamesOnly()
+	store.dirs[""] = slices.Sorted(slices.Values(want))
 	for _, prefix := range want {
-		place.add(newStateFile(prefix, 1, time.Now(), "node1").name)
+		store.add(newStateFile(prefix, 1, time.Now(), "node1").name)
 	}
-	survey, err := NewSurvey(t.Context(), place, block.Hash{})
+	survey, err := NewSurvey(t.Context(), store, block.Hash{})
 	must(t, err)
 	if !slices.Equal(survey.Prefixes, want) {
 		t.Errorf("the order is %q", survey.Prefixes)
 	}
 }
 
-// namesOnly is a place with the names of files, and with the content of those that a run has written.
+// namesOnly is a store with the names of files, and with the content of those that a run has written.
 type namesOnly struct {
 	dirs     map[string][]string
 	content  map[string][]byte
@@ -173,16 +173,16 @@ func (n *blocksOnly) ExportHistory(_ context.Context, w io.Writer, blocks api.He
 	return errors.Join(err, out.Close())
 }
 
-// scheduled returns the timer's job on a leader whose states cost an hour, and the prefix. The place has one state.
-func scheduled(t *testing.T, place *namesOnly, blocks api.HeightRange) (*Job, *blocksOnly, string) {
+// scheduled returns the timer's job on a leader whose states cost an hour, and the prefix. The store has one state.
+func scheduled(t *testing.T, store *namesOnly, blocks api.HeightRange) (*Job, *blocksOnly, string) {
 	t.Helper()
 	identity, err := age.GenerateX25519Identity()
 	must(t, err)
 	n := &blocksOnly{status: api.BackupStatus{ID: "node1", Cluster: block.Hash{1}, Leads: true, Blocks: blocks}}
 	n.status.Record.StateCostMs = time.Hour.Milliseconds()
 	prefix := prefixOf(n.status.Cluster, identity.Recipient().String())
-	place.add(newStateFile(prefix, blocks.To, time.Now(), "node1").name)
-	return &Job{Node: n, Place: place, Recipient: identity.Recipient(), KeepDays: 30, Scheduled: true}, n, prefix
+	store.add(newStateFile(prefix, blocks.To, time.Now(), "node1").name)
+	return &Job{Node: n, Store: store, Recipient: identity.Recipient(), KeepDays: 30, Scheduled: true}, n, prefix
 }
 
 func mustRun(t *testing.T, job *Job) Result {
@@ -194,18 +194,18 @@ func mustRun(t *testing.T, job *Job) Result {
 
 func TestRunCostsTheSameAtAnyLength(t *testing.T) {
 	requests := func(segments block.Height) int {
-		place := newNamesOnly()
-		job, n, prefix := scheduled(t, place, api.HeightRange{From: 1, To: segments})
+		store := newNamesOnly()
+		job, n, prefix := scheduled(t, store, api.HeightRange{From: 1, To: segments})
 		for h := range segments {
-			place.add(fmt.Sprintf("%s/%012d-%012[2]d-x", groupDir(prefix, h+1), h+1))
+			store.add(fmt.Sprintf("%s/%012d-%012[2]d-x", groupDir(prefix, h+1), h+1))
 		}
 		mustRun(t, job) // the first run of a node reads all names
-		place.requests = 0
+		store.requests = 0
 		n.status.Blocks.To += 1000
 		if res := mustRun(t, job); res.Blocks != 1000 || len(n.status.Record.Saved) != 1 {
 			t.Errorf("%+v, with the record %+v", res, n.status.Record)
 		}
-		return place.requests
+		return store.requests
 	}
 	many := block.Height(1_000_000)
 	if testing.Short() {
@@ -217,8 +217,8 @@ func TestRunCostsTheSameAtAnyLength(t *testing.T) {
 }
 
 func TestFollowerSavesOnlyWhatTheLeaderLacks(t *testing.T) {
-	place := newNamesOnly()
-	job, n, _ := scheduled(t, place, api.HeightRange{From: 5, To: 30_000})
+	store := newNamesOnly()
+	job, n, _ := scheduled(t, store, api.HeightRange{From: 5, To: 30_000})
 	n.status.Leads = false
 	for _, step := range []struct {
 		leaderBase block.Height
@@ -236,10 +236,10 @@ func TestFollowerSavesOnlyWhatTheLeaderLacks(t *testing.T) {
 }
 
 func TestFollowerFillsAGapBetweenSavedBlocks(t *testing.T) {
-	place := newNamesOnly()
-	job, n, prefix := scheduled(t, place, api.HeightRange{From: 1, To: 900})
+	store := newNamesOnly()
+	job, n, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 900})
 	for _, saved := range []api.HeightRange{{From: 1, To: 100}, {From: 301, To: 700}} {
-		place.add(segmentName(prefix, saved, time.Now(), "node2"))
+		store.add(segmentName(prefix, saved, time.Now(), "node2"))
 	}
 	n.status.Leads = false
 	n.status.LeaderBase = 1
@@ -249,20 +249,20 @@ func TestFollowerFillsAGapBetweenSavedBlocks(t *testing.T) {
 }
 
 func TestLostSegmentOfTheNewestGroupIsSavedAgain(t *testing.T) {
-	place := newNamesOnly()
-	job, n, prefix := scheduled(t, place, api.HeightRange{From: 1, To: 10_005})
+	store := newNamesOnly()
+	job, n, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 10_005})
 	mustRun(t, job)
-	delete(place.dirs, groupDir(prefix, 10_005))
+	delete(store.dirs, groupDir(prefix, 10_005))
 	n.status.Blocks.To++
 	if res := mustRun(t, job); res.Blocks != 7 {
 		t.Errorf("%+v", res)
 	}
 }
 
-// A node that has pruned still finds the older blocks in the place.
+// A node that has pruned still finds the older blocks in the store.
 func TestRecordReachesBelowTheNode(t *testing.T) {
-	place := newNamesOnly()
-	job, n, _ := scheduled(t, place, api.HeightRange{From: 1, To: 25_000})
+	store := newNamesOnly()
+	job, n, _ := scheduled(t, store, api.HeightRange{From: 1, To: 25_000})
 	mustRun(t, job)
 	n.status.Record.Saved = nil
 	n.status.Blocks.From = 24_000
@@ -272,11 +272,11 @@ func TestRecordReachesBelowTheNode(t *testing.T) {
 }
 
 func TestLargeStateIsSavedLessOften(t *testing.T) {
-	place := newNamesOnly()
-	job, n, prefix := scheduled(t, place, api.HeightRange{From: 1, To: 9})
-	clear(place.dirs)
-	place.add(newStateFile(prefix, 9, time.Now().Add(-5*time.Minute), "node1").name)
-	place.add(newStateFile(prefix, 9, time.Now().AddDate(1, 0, 0), "node2").name)
+	store := newNamesOnly()
+	job, n, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 9})
+	clear(store.dirs)
+	store.add(newStateFile(prefix, 9, time.Now().Add(-5*time.Minute), "node1").name)
+	store.add(newStateFile(prefix, 9, time.Now().AddDate(1, 0, 0), "node2").name)
 	for cost, due := range map[time.Duration]bool{5 * time.Second: true, 2 * time.Minute: false} {
 		n.status.Record.StateCostMs = cost.Milliseconds()
 		if _, err := job.Run(t.Context()); errors.Is(err, errNoState) != due || due != (n.status.Record.Error != "") {
@@ -286,16 +286,16 @@ func TestLargeStateIsSavedLessOften(t *testing.T) {
 }
 
 func TestThinning(t *testing.T) {
-	place := newNamesOnly()
-	job, _, prefix := scheduled(t, place, api.HeightRange{From: 1, To: 9})
-	clear(place.dirs)
+	store := newNamesOnly()
+	job, _, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 9})
+	clear(store.dirs)
 	r := &run{Job: job}
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	save := func(h block.Height, at time.Time) []stateFile {
-		states, _, err := listStates(t.Context(), place, prefix)
+		states, _, err := listStates(t.Context(), store, prefix)
 		must(t, err)
 		r.thin(t.Context(), states)
-		place.add(newStateFile(prefix, h, at, "node1").name)
+		store.add(newStateFile(prefix, h, at, "node1").name)
 		return states
 	}
 	var states []stateFile
@@ -315,7 +315,7 @@ func TestThinning(t *testing.T) {
 		states[keepHighest-1].height+12 != states[0].height+1 {
 		t.Errorf("%d states of %d days stay: %v", len(states), len(days), states)
 	}
-	place.readOnly = true
+	store.readOnly = true
 	save(9999, now)
 	if save(9999, now.Add(time.Second)); len(r.result.Warnings) == 0 {
 		t.Error("no warning of a refused deletion")

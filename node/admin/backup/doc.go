@@ -9,7 +9,7 @@
 //   - A file appears whole or not at all, and is never changed. So a run may be killed anywhere, and two runs need no
 //     lock: they only overlap.
 //
-// # The place
+// # Layout of the backup store
 //
 //	PREFIX/states/HEIGHT-TIME-NODE         a state
 //	PREFIX/blocks/GROUP/FROM-TO-TIME-NODE  a segment: blocks with their events, from one group of 10,000 heights
@@ -27,7 +27,7 @@
 //
 // # Limits
 //
-// Whoever may write to the place can delete there, or add names of blocks that the nodes then do not save. Only
-// versions or snapshots of the storage protect against the first, and only `backup verify` shows the second.
+// Anyone with write access to the store can delete files, or add files named after blocks, which the nodes then skip.
+// Only versioning or storage snapshots protect against deletion, and only `backup verify` detects the false files.
 // The history has one copy: a lost segment hides all older blocks, until a node that still has it saves it again.
 package backup

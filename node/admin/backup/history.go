@@ -41,7 +41,7 @@ func (s *Survey) readSegments(ctx context.Context, prefix string, key Key,
 		return err
 	}
 	for _, group := range groups {
-		segments, foreign, err := listSegments(ctx, s.place, prefix, group)
+		segments, foreign, err := listSegments(ctx, s.store, prefix, group)
 		if err != nil {
 			s.fault(groupDir(prefix, group), err)
 		}
@@ -65,7 +65,7 @@ func (s *Survey) readSegments(ctx context.Context, prefix string, key Key,
 
 // listGroups returns the first heights of the groups of a prefix, the highest one first.
 func (s *Survey) listGroups(ctx context.Context, prefix string) (groups []block.Height, err error) {
-	names, err := s.place.List(ctx, prefix+"/blocks")
+	names, err := s.store.List(ctx, prefix+"/blocks")
 	for _, name := range names {
 		h, _ := strconv.ParseUint(name, 10, 64) // the comparison fails after an error
 		if dir := prefix + "/blocks/" + name; dir == groupDir(prefix, block.Height(h)) {
@@ -80,7 +80,7 @@ func (s *Survey) listGroups(ctx context.Context, prefix string) (groups []block.
 }
 
 func (s *Survey) readSegment(ctx context.Context, name string, key Key, each func(archive.OldBlock) error) error {
-	file, err := s.place.Open(ctx, name)
+	file, err := s.store.Open(ctx, name)
 	if err != nil {
 		return err
 	}

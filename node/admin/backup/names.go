@@ -34,8 +34,8 @@ var (
 	segmentPattern = regexp.MustCompile(`^(\d{12,18})-(\d{12,18})-.+$`)
 )
 
-// Split splits the path or the URL of a place, of a prefix or of a state into the place and the name in it.
-func Split(location string) (place, name string) {
+// Split splits the path or URL of a store, prefix or state into the store's location and the name within the store.
+func Split(location string) (store, name string) {
 	if m := locationSyntax.FindStringSubmatch(location); m != nil {
 		return cmp.Or(m[1], "."), m[2]
 	}
@@ -63,7 +63,7 @@ func parseHeight(digits string) block.Height {
 
 // stateFile is a state, as its name describes it.
 type stateFile struct {
-	name   string // in the place
+	name   string // in the store
 	height block.Height
 	time   time.Time
 }
@@ -82,7 +82,7 @@ func parseState(name string) (stateFile, bool) {
 	return stateFile{name, parseHeight(m[1]), t}, err == nil
 }
 
-// prefixIn returns the prefix of a name in the place.
+// prefixIn returns the prefix of a name in the store.
 func prefixIn(name string) string {
 	prefix, _, _ := strings.Cut(name, "/")
 	return prefix
@@ -92,8 +92,8 @@ func prefixIn(name string) string {
 func (s stateFile) future(now time.Time) bool { return s.time.Sub(now) > clockTolerance }
 
 // listStates returns the states of a prefix, the highest one first, and the other files among them.
-func listStates(ctx context.Context, place Place, prefix string) (states []stateFile, foreign []string, err error) {
-	names, err := place.List(ctx, prefix+"/states")
+func listStates(ctx context.Context, store Store, prefix string) (states []stateFile, foreign []string, err error) {
+	names, err := store.List(ctx, prefix+"/states")
 	for _, name := range names {
 		name = prefix + "/states/" + name
 		if s, valid := parseState(name); valid {
@@ -110,7 +110,7 @@ func listStates(ctx context.Context, place Place, prefix string) (states []state
 
 // segment is a file with blocks, as its name describes it.
 type segment struct {
-	name string // in the place
+	name string // in the store
 	api.HeightRange
 }
 
@@ -127,10 +127,10 @@ func segmentName(prefix string, blocks api.HeightRange, t time.Time, node string
 }
 
 // listSegments returns the segments of the group of a height, the highest one first, and the other files among them.
-func listSegments(ctx context.Context, place Place, prefix string, h block.Height,
+func listSegments(ctx context.Context, store Store, prefix string, h block.Height,
 ) (segments []segment, foreign []string, err error) {
 	dir := groupDir(prefix, h)
-	names, err := place.List(ctx, dir)
+	names, err := store.List(ctx, dir)
 	for _, name := range names {
 		s := segment{name: dir + "/" + name}
 		if m := segmentPattern.FindStringSubmatch(name); m != nil {

@@ -43,7 +43,7 @@ type Node interface {
 // Job has the settings of a run.
 type Job struct {
 	Node      Node
-	Place     Place
+	Store     Store
 	Recipient *age.X25519Recipient
 	// Source is the hash of the content of the genesis file, see [Key].
 	Source block.Hash
@@ -82,7 +82,7 @@ type run struct {
 	result Result
 }
 
-// Run saves what the place lacks, and leaves a record with the node, also of a failure.
+// Run saves whatever is missing from the store, and records the outcome on the node, even if it fails.
 func (j *Job) Run(ctx context.Context) (Result, error) {
 	status, err := j.Node.BackupStatus(ctx)
 	if err != nil {
@@ -128,7 +128,7 @@ func errorText(err error) string {
 // readStates returns the states of the node's prefix, and takes over what is still true of the node's record.
 func (r *run) readStates(ctx context.Context) ([]stateFile, error) {
 	prefix := prefixOf(r.status.Cluster, r.Recipient.String())
-	states, _, err := listStates(ctx, r.Place, prefix)
+	states, _, err := listStates(ctx, r.Store, prefix)
 	if err != nil || r.Scheduled && (r.status.Blocks.To == 0 || r.status.Cluster.IsZero()) {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (r *run) save(ctx context.Context, states []stateFile) error {
 	if !writes {
 		return r.saveBlocks(ctx, r.status.Blocks.To, max(r.status.LeaderBase, 1)-1, blocksTime)
 	}
-	r.thin(ctx, states) // first, because the place may be full
+	r.thin(ctx, states) // first, because the store may be full
 	if r.Scheduled && r.start.Sub(r.newest.time).Abs() < costFactor*r.cost {
 		return r.saveBlocks(ctx, r.status.Blocks.To, r.status.Blocks.To, blocksTime)
 	}
@@ -172,7 +172,7 @@ func (r *run) save(ctx context.Context, states []stateFile) error {
 	return err
 }
 
-// saveBlocks looks for the blocks up to the height top in the place, the newest first. Of those that are missing it
+// saveBlocks looks for the blocks up to the height top in the store, the newest first. Of those that are missing it
 // saves the ones up to the height own, and those between saved ones: a leader has lacked them, and the next leader may
 // lose them before its turn. It ends at a missing block that the node lacks too, or after a time.
 func (r *run) saveBlocks(ctx context.Context, top, own block.Height, limit time.Duration) error {
@@ -203,10 +203,10 @@ func (r *run) saveBlocks(ctx context.Context, top, own block.Height, limit time.
 	return nil
 }
 
-// readGroup replaces what the record has of a group by the names in the place. It ignores a name with a block that this
+// readGroup replaces what the record has of a group by the names in the store. It ignores a name with a block that this
 // node has not seen yet: if that name is wrong, the block would never be saved.
 func (r *run) readGroup(ctx context.Context, group, top block.Height) error {
-	segments, _, err := listSegments(ctx, r.Place, r.result.Prefix, group)
+	segments, _, err := listSegments(ctx, r.Store, r.result.Prefix, group)
 	if err != nil {
 		return err
 	}
@@ -237,7 +237,7 @@ func (r *run) saveSegment(ctx context.Context, blocks api.HeightRange) error {
 	if err != nil {
 		return err
 	}
-	size, err := put(ctx, r.Place, segmentName(r.result.Prefix, blocks, r.start, r.status.ID), encrypted)
+	size, err := put(ctx, r.Store, segmentName(r.result.Prefix, blocks, r.start, r.status.ID), encrypted)
 	if err != nil {
 		return err
 	}
@@ -325,11 +325,11 @@ func (r *run) saveState(ctx context.Context, export *stateExport) error {
 			return err
 		}
 		err = export.copyTo(plain)
-		r.cost = time.Since(began) - export.copy.took // a slow place costs no CPU time
+		r.cost = time.Since(began) - export.copy.took // a slow store costs no CPU time
 		return err
 	})
 	state := newStateFile(r.result.Prefix, h, r.start, status.ID)
-	size, err := put(ctx, r.Place, state.name, file)
+	size, err := put(ctx, r.Store, state.name, file)
 	if err = errors.Join(err, file.Close()); err != nil {
 		r.cost = 0 // the next run tries again
 		return err
@@ -347,7 +347,7 @@ const (
 	keepHours   = 24
 )
 
-// thin deletes the states that need not stay. A place may refuse that on purpose, so it is only a warning.
+// thin deletes the states that are no longer needed. A store may forbid deletion, so a failure is only a warning.
 func (r *run) thin(ctx context.Context, states []stateFile) {
 	stay := slices.Concat(states[:min(keepHighest, len(states))], firstOfEach(states, time.Hour, keepHours),
 		firstOfEach(states, 24*time.Hour, r.KeepDays))
@@ -355,7 +355,7 @@ func (r *run) thin(ctx context.Context, states []stateFile) {
 		if s == r.newest || slices.Contains(stay, s) {
 			continue
 		}
-		if err := r.Place.Delete(ctx, s.name); err != nil {
+		if err := r.Store.Delete(ctx, s.name); err != nil {
 			r.result.Warnings = append(r.result.Warnings, "old states are not deleted: "+errorText(err))
 			return
 		}

@@ -40,7 +40,7 @@ type Trust struct {
 	// Apps and Modules are those of the program. No function of an App that executes anything is called.
 	Apps    []chain.App
 	Modules []chain.Module
-	// Rotations are those that the operator knows, beside those in the place.
+	// Rotations are the key rotations that the operator knows of, in addition to those in the backup store.
 	Rotations []block.Rotation
 	// AcceptRevoked ignores all rotations but those of the state itself.
 	AcceptRevoked bool
@@ -72,7 +72,7 @@ func (s *Survey) Open(ctx context.Context, name string, t Trust) (*State, error)
 }
 
 func (s *Survey) open(ctx context.Context, name string, t Trust) (*State, error) {
-	file, err := s.place.Open(ctx, name)
+	file, err := s.store.Open(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -164,7 +164,7 @@ func (m *Manifest) signer(e archive.Entry) ed25519.PrivateKey {
 	return nil
 }
 
-// checkSigner returns ErrRevoked if the place, or the operator, has a rotation that speaks against a state.
+// checkSigner returns ErrRevoked if a rotation in the store, or from the operator, discredits a state's signer.
 func (s *Survey) checkSigner(state *State, known []block.Rotation) error {
 	others, err := block.Signers{First: state.signers.First, Root: state.signers.Root}.Merge(state.Zero.Hash(), known)
 	if err == nil {
@@ -221,7 +221,7 @@ func (s *Survey) addAddresses(ctx context.Context, to *State, t Trust) {
 	to.Origin.Addresses = slices.Compact(to.Origin.Addresses)
 }
 
-// Install verifies the state by installing it in an empty store, and returns it.
+// Install verifies the state by installing it in an empty block store, and returns it.
 func (s *State) Install(ctx context.Context, store *blockstore.Store) (*chain.State, error) {
 	im, err := archive.NewImporter(ctx, store, s.executor, settings.Default())
 	if err == nil {

@@ -11,15 +11,15 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// Survey is what can be seen in a place without a key.
+// Survey describes the contents of a backup store, as far as they are visible without the backup key.
 type Survey struct {
 	// Prefixes are those that have a state, without those of other chains. The oldest cluster comes first.
 	Prefixes []string
 	// Faults name the files that are damaged or missing, or cannot be read. Warnings name those that do not belong to
-	// the chain's backups, and gaps that the nodes know of. Reading from the place adds to both.
+	// the chain's backups, and gaps that the nodes know of. Reading from the store adds to both.
 	Faults, Warnings []string
 
-	place  Place
+	store  Store
 	states map[string][]stateFile // by prefix, the highest one first
 	heads  []namedHead            // without those that equal the one before in their prefix
 }
@@ -30,14 +30,14 @@ type namedHead struct {
 	state string
 }
 
-// NewSurvey reads the names and the heads of all states in a place. source is the hash of the content of the chain's
+// NewSurvey reads the names and the heads of all states in a store. source is the hash of the content of the chain's
 // genesis file, see [Key].
-func NewSurvey(ctx context.Context, place Place, source block.Hash) (*Survey, error) {
-	names, err := place.List(ctx, "")
+func NewSurvey(ctx context.Context, store Store, source block.Hash) (*Survey, error) {
+	names, err := store.List(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	s := &Survey{place: place, states: map[string][]stateFile{}}
+	s := &Survey{store: store, states: map[string][]stateFile{}}
 	for _, prefix := range slices.SortedFunc(slices.Values(names), comparePrefixes) {
 		if prefixPattern.MatchString(prefix) && s.readPrefix(ctx, prefix, source) {
 			s.Prefixes = append(s.Prefixes, prefix)
@@ -48,7 +48,7 @@ func NewSurvey(ctx context.Context, place Place, source block.Hash) (*Survey, er
 
 // readPrefix reports whether a prefix may have a state of the chain.
 func (s *Survey) readPrefix(ctx context.Context, prefix string, source block.Hash) bool {
-	states, foreign, err := listStates(ctx, s.place, prefix)
+	states, foreign, err := listStates(ctx, s.store, prefix)
 	if err != nil {
 		s.fault(prefix, err)
 		return true
@@ -76,7 +76,7 @@ func (s *Survey) readPrefix(ctx context.Context, prefix string, source block.Has
 }
 
 func (s *Survey) readHead(ctx context.Context, name string) (head, error) {
-	file, err := s.place.Open(ctx, name)
+	file, err := s.store.Open(ctx, name)
 	if err != nil {
 		return head{}, err
 	}

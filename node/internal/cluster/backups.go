@@ -36,7 +36,8 @@ type Backups struct {
 	writing  sync.Mutex
 }
 
-// NewBackups reads the stored record. It ignores a damaged one, because the next run finds everything in the place.
+// NewBackups reads the stored record. It ignores a corrupt record, because the next run rebuilds it from the
+// backup store.
 func NewBackups(cfg BackupsConfig) *Backups {
 	b := &Backups{cfg: cfg}
 	var stored api.BackupRecord

@@ -57,7 +57,7 @@ func open(url string, o Options, idle time.Duration, partBytes int64) (*Bucket, 
 	return &Bucket{api: api, bucket: bucket, prefix: prefix, partBytes: uint64(partBytes)}, nil
 }
 
-// List implements backup.Place.
+// List implements backup.Store.
 func (b *Bucket) List(ctx context.Context, dir string) (names []string, err error) {
 	prefix := b.prefix
 	if dir != "" {
@@ -77,14 +77,14 @@ func (b *Bucket) List(ctx context.Context, dir string) (names []string, err erro
 	return names, ctx.Err()
 }
 
-// Put implements backup.Place. It holds one part in memory.
+// Put implements backup.Store. It holds one part in memory.
 func (b *Bucket) Put(ctx context.Context, name string, r io.Reader) error {
 	_, err := b.api.Client.PutObject(ctx, b.bucket, b.prefix+name, source{r}, -1,
 		minio.PutObjectOptions{PartSize: b.partBytes, SendContentMd5: true})
 	return err
 }
 
-// Delete implements backup.Place.
+// Delete implements backup.Store.
 func (b *Bucket) Delete(ctx context.Context, name string) error {
 	return b.api.RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{})
 }

@@ -1,4 +1,4 @@
-// Package s3 implements backup.Place on a bucket of an object store with the S3 API.
+// Package s3 implements backup.Store on a bucket of an object store with the S3 API.
 //
 // Package backup verifies every object, so the store is not trusted. Answers other than objects are bounded, and
 // redirects are not followed. TLS is used unless the endpoint starts with http://.

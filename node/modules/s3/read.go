@@ -15,7 +15,7 @@ const maxResumes = 5
 
 var errChanged = errors.New("the object does not exist, or was replaced while it was read")
 
-// Open implements backup.Place.
+// Open implements backup.Store.
 func (b *Bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
 	o := &object{bucket: b, ctx: ctx, key: b.prefix + name}
 	if err := o.open(); err != nil {

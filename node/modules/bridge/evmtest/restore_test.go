@@ -15,9 +15,9 @@ import (
 func (r *raid) loseProcessor(flags ...string) (backup []string) {
 	r.Helper()
 	node := r.processors[0]
-	place, key := r.TempDir(), filepath.Join(r.TempDir(), "backup.key")
+	store, key := r.TempDir(), filepath.Join(r.TempDir(), "backup.key")
 	recipient := r.run("key", "backup", "--genesis", r.genesis, "--out", key)
-	r.run("config", "set", "--config", node.Config, "backup.to", place,
+	r.run("config", "set", "--config", node.Config, "backup.to", store,
 		"backup.recipient", strings.TrimSpace(string(recipient)))
 	r.run("reload", "--config", node.Config)
 	r.run("backup", "--config", node.Config)
@@ -26,7 +26,7 @@ func (r *raid) loseProcessor(flags ...string) (backup []string) {
 
 	launch.Kill(r.all...)
 	r.check(os.RemoveAll(node.Dir))
-	backup = []string{"--from", place, "--key", key}
+	backup = []string{"--from", store, "--key", key}
 	files := filepath.Join(r.TempDir(), "new")
 	r.run(append([]string{"restore", "--hosts", "127.0.0.1", "--out", files}, backup...)...)
 	r.check(os.Rename(filepath.Join(files, node.ID), node.Dir))

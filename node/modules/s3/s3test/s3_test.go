@@ -14,7 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/s3"
 )
 
-// The tests of backups and restores run again, with a bucket as their place. They have real nodes and the commands.
+// The tests of backups and restores run again, with a bucket as their store. They have real nodes and the commands.
 func TestBackupsInABucket(t *testing.T) {
 	s := startServer(t)
 	cmd := exec.CommandContext(t.Context(), "go", "-C", "../../../..", "test", "-count=1", "-v", "./cmd/cli/command",
@@ -27,7 +27,7 @@ func TestBackupsInABucket(t *testing.T) {
 	// A store that was killed still has all objects after its restart.
 	s.kill(t)
 	s.start(t)
-	if places, err := s.open(t, "", secretKey).List(t.Context(), ""); err != nil || len(places) == 0 {
+	if stores, err := s.open(t, "", secretKey).List(t.Context(), ""); err != nil || len(stores) == 0 {
 		t.Errorf("the tests have not used the bucket: %v\n%s", err, out)
 	}
 }

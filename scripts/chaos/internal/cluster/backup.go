@@ -17,7 +17,7 @@ import (
 
 // This file has the commands of node/docs/BACKUP.md.
 
-// Backups is the place to which a cluster backs up.
+// Backups is a cluster's backup store.
 type Backups struct {
 	dir string
 	key string // path of the backup key

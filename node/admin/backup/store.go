@@ -15,13 +15,14 @@ import (
 	"time"
 )
 
-// Place stores the files of backups: a [Dir], or a bucket of package node/modules/s3. Names have slashes.
-type Place interface {
+// Store holds backup files. It is implemented by [Dir] and by the S3 bucket in node/modules/s3. File names are
+// slash-separated paths.
+type Store interface {
 	// List returns the names of the files and directories in a directory, without its own name, in any order. The top
 	// one is "". Another directory that does not exist is empty.
 	List(ctx context.Context, dir string) ([]string, error)
-	// Put stores the data of r up to io.EOF. After an error of the place or of r there is no file, or a whole one if
-	// only the last answer of the place was lost.
+	// Put stores the data of r up to io.EOF. If the store or r fails, no file is left behind, unless only the
+	// store's final response was lost, in which case the file is complete.
 	Put(ctx context.Context, name string, r io.Reader) error
 	// Open returns a reader of a file, which the caller must close.
 	Open(ctx context.Context, name string) (io.ReadCloser, error)
@@ -30,12 +31,12 @@ type Place interface {
 }
 
 // put stores a file, reads it back, and returns its size. It removes a file that differs then.
-func put(ctx context.Context, place Place, name string, r io.Reader) (size int64, err error) {
+func put(ctx context.Context, store Store, name string, r io.Reader) (size int64, err error) {
 	written, stored := sha256.New(), sha256.New()
-	if err := place.Put(ctx, name, io.TeeReader(r, written)); err != nil {
+	if err := store.Put(ctx, name, io.TeeReader(r, written)); err != nil {
 		return 0, fmt.Errorf("write %s: %w", name, err)
 	}
-	back, err := place.Open(ctx, name)
+	back, err := store.Open(ctx, name)
 	if err == nil {
 		size, err = io.Copy(stored, back)
 		err = errors.Join(err, back.Close())
@@ -44,7 +45,7 @@ func put(ctx context.Context, place Place, name string, r io.Reader) (size int64
 		return 0, fmt.Errorf("read %s back: %w", name, err)
 	}
 	if !bytes.Equal(written.Sum(nil), stored.Sum(nil)) {
-		return 0, errors.Join(fmt.Errorf("read %s back: the stored bytes differ", name), place.Delete(ctx, name))
+		return 0, errors.Join(fmt.Errorf("read %s back: the stored bytes differ", name), store.Delete(ctx, name))
 	}
 	return size, nil
 }
@@ -56,7 +57,8 @@ const (
 	abandonedAfter = time.Hour
 )
 
-// Dir is a directory as a [Place]. It is never created: a missing directory may be on a volume that is not mounted.
+// Dir is a [Store] in a directory. The directory is never created, because if it is missing, its volume may not be
+// mounted.
 type Dir string
 
 func (d Dir) path(name string) string { return filepath.Join(string(d), filepath.FromSlash(name)) }
@@ -68,7 +70,7 @@ func (d Dir) check() error {
 	return nil
 }
 
-// List implements [Place].
+// List implements [Store].
 func (d Dir) List(_ context.Context, dir string) (names []string, err error) {
 	entries, err := os.ReadDir(d.path(dir))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -82,7 +84,7 @@ func (d Dir) List(_ context.Context, dir string) (names []string, err error) {
 	return names, err
 }
 
-// Put implements [Place]. It also removes the incomplete files that killed runs have left in the same directory.
+// Put implements [Store]. It also removes the incomplete files that killed runs have left in the same directory.
 func (d Dir) Put(_ context.Context, name string, r io.Reader) error {
 	if err := d.check(); err != nil {
 		return err
@@ -128,7 +130,7 @@ func syncDir(name string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// Open implements [Place].
+// Open implements [Store].
 func (d Dir) Open(_ context.Context, name string) (io.ReadCloser, error) {
 	if info, err := os.Stat(d.path(name)); err == nil && !info.Mode().IsRegular() { // a pipe would block for ever
 		return nil, fmt.Errorf("%s is no regular file", d.path(name))
@@ -136,5 +138,5 @@ func (d Dir) Open(_ context.Context, name string) (io.ReadCloser, error) {
 	return os.Open(d.path(name))
 }
 
-// Delete implements [Place].
+// Delete implements [Store].
 func (d Dir) Delete(_ context.Context, name string) error { return os.Remove(d.path(name)) }
