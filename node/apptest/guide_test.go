@@ -19,13 +19,22 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// This file has the Go code of node/docs/SIMULATION.md, where "…" stands for any lines.
+// This file contains the Go code from TESTING.md and from the section on external data in STATE.md. In the guides, "…"
+// stands for any number of lines.
 func TestGuideHasThisCode(t *testing.T) {
-	guide, err := os.ReadFile("../docs/SIMULATION.md")
-	source, failed := os.ReadFile("guide_test.go")
-	if err = errors.Join(err, failed); err != nil {
+	testingGuide, errTesting := os.ReadFile("../docs/TESTING.md")
+	stateGuide, errState := os.ReadFile("../docs/STATE.md")
+	source, errSource := os.ReadFile("guide_test.go")
+	if err := errors.Join(errTesting, errState, errSource); err != nil {
 		t.Fatal(err)
 	}
+	checkSnippets(t, testingGuide, source)
+	checkSnippets(t, regexp.MustCompile(`(?s)\n## External data.*?\n## `).Find(stateGuide), source)
+}
+
+// checkSnippets checks that guide contains Go code, and that all of it appears in source.
+func checkSnippets(t *testing.T, guide, source []byte) {
+	t.Helper()
 	snippets := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(guide, -1)
 	if len(snippets) == 0 {
 		t.Fatal("the guide has no code")

@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// Loader is implemented by an [App] that uses data from outside the chain, see [Context.Load].
+// Loader is implemented by an [App] that uses an oracle, that is, data from outside the chain. See [Context.Load].
 type Loader interface {
 	// Fetch returns the answer to a request. Only the leader calls it, beside the execution of blocks, so it may use
 	// the network and need not be deterministic. It is called concurrently, and may be called again for a transaction,
@@ -48,13 +48,13 @@ type Answer struct {
 	Failed bool `json:"-"`
 }
 
-// Load returns data from outside the chain. The App must be a [Loader]. request is a text that the App's Fetch
-// understands, such as a URL: UTF-8, 1 to [MaxRequestBytes] bytes. A transaction can make [MaxLoads] different
-// requests, and gets the same answer when it repeats one.
+// Load makes an oracle request: it returns data from outside the chain, such as a price. The App must implement
+// [Loader]. request is a UTF-8 string of 1 to [MaxRequestBytes] bytes that the App's Fetch understands, for example
+// "price/gold". A transaction can make [MaxLoads] distinct requests, and a repeated request gets the same response.
 //
-// The leader sets the transaction aside, fetches the answer, and executes the transaction again. Other accounts do not
-// wait meanwhile. The answer is in the block for ever, where all other nodes read it (PROTOCOL L1 to L3). Any client
-// can cause a fetch, so check the sender and its funds before the call.
+// The leader sets the transaction aside, fetches the response, and executes the transaction again. Other accounts are
+// not delayed. The response is stored permanently in the block, and all other nodes read it from there (PROTOCOL L1 to
+// L3). Any client can trigger a fetch, so check the sender and its funds before calling Load.
 //
 // Return an error unchanged: it matches [ErrLoad], or comes from the store. Load works only in the transaction of a
 // client.

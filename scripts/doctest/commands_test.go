@@ -80,7 +80,7 @@ make() { command make --no-print-directory --old-file=build "$@"; }`
 		{"api", "node/docs/API.md", clone, "hash curl jq && openssl version | grep '^OpenSSL [3-9]'"},
 		{"access", "node/docs/ACCESS.md", clone, "hash curl"},
 		{"example", "cmd/example/README.md", "cd cmd/example", "hash curl"},
-		{"index", "node/docs/INDEX.md", "cd cmd/example", "hash curl jq sqlite3 python3 openssl psql"},
+		{"index", "node/docs/INDEXER.md", "cd cmd/example", "hash curl jq sqlite3 python3 openssl psql"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			err := exec.CommandContext(t.Context(), "bash", "-c", c.findTools).Run()

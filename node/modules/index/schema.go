@@ -10,7 +10,7 @@ import (
 )
 
 // migrations has the steps from an empty database to the schema of this program. A released step never changes. Words
-// in braces are those of a dialect. INDEX.md in node/docs explains the tables to their users.
+// in braces are those of a dialect. INDEXER.md in node/docs explains the tables to their users.
 var migrations = []string{`
 CREATE TABLE cursors (
 	name   TEXT PRIMARY KEY,
