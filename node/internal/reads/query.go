@@ -128,7 +128,7 @@ func (r *Reader) Examine(time.Time) (problems []api.Problem) {
 // runApp runs code of the application for a client, on a goroutine of its own and in one of the slots. It returns when
 // ctx ends, even if run does not. Then the slot goes to others, and name is refused until run returns (PROTOCOL A5).
 func runApp[T any](
-	ctx context.Context, r *Reader, slots *fairshare.Slots, name string, run func(context.Context) (T, error),
+	ctx context.Context, r *Reader, slots *fairshare.Semaphore, name string, run func(context.Context) (T, error),
 ) (T, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

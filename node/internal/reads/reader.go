@@ -53,8 +53,8 @@ type Leader interface {
 // Reader answers reads. Make one with New. It is safe for concurrent use.
 type Reader struct {
 	cfg        Config
-	querySlots *fairshare.Slots
-	dryRunSlot *fairshare.Slots
+	querySlots *fairshare.Semaphore
+	dryRunSlot *fairshare.Semaphore
 	running    context.Context // of all queries
 	endQueries context.CancelFunc
 	refusals   refusals
@@ -63,11 +63,11 @@ type Reader struct {
 // New returns a Reader. One core stays free for the chain, because nothing stops a query that loops without reading the
 // state.
 func New(cfg Config) *Reader {
-	r := &Reader{cfg: cfg, querySlots: fairshare.NewSlots(max(1, runtime.GOMAXPROCS(0)-1))}
+	r := &Reader{cfg: cfg, querySlots: fairshare.NewSemaphore(max(1, runtime.GOMAXPROCS(0)-1))}
 	if cfg.Supervisor != nil {
 		r.refusals.deadly = cfg.Supervisor.Poison()
 	}
-	r.dryRunSlot = fairshare.NewSlots(1)
+	r.dryRunSlot = fairshare.NewSemaphore(1)
 	r.running, r.endQueries = context.WithCancel(context.Background())
 	return r
 }

@@ -21,9 +21,9 @@ type answerWriter struct {
 	http.ResponseWriter
 	control *http.ResponseController
 	request *fairshare.Request // nil if the answer can no longer give way
-	// reading is the place among the running reads, or nil. It is released when the answer begins: from then on the
+	// reading is the slot among the running reads, or nil. It is released when the answer begins: from then on the
 	// client sets the pace.
-	reading *fairshare.Place
+	reading *fairshare.Slot
 	status  int
 
 	stallTimeout time.Duration // how long the client may read nothing

@@ -229,11 +229,11 @@ func (st *stream) send(e api.Event) error {
 	st.buf.Reset()
 	if e.App != nil {
 		if size := appEventsSize(e.App); size > smallAnswer {
-			place := requestOf(st.w).Hold(st.s.memory, min(int64(size), int64(st.s.cfg.HeldBytes)))
-			if place == nil {
+			slot := requestOf(st.w).Hold(st.s.memory, min(int64(size), int64(st.s.cfg.HeldBytes)))
+			if slot == nil {
 				return errStreamEnd
 			}
-			defer place.Release()
+			defer slot.Release()
 			defer func() { st.buf = bytes.Buffer{} }()
 			st.buf.Grow(size)
 		}

@@ -22,7 +22,7 @@ func liveBytes() int {
 	return int(m.HeapAlloc)
 }
 
-// Clients that do not read their large blocks hold neither those blocks nor a place among the running reads. When they
+// Clients that do not read their large blocks hold neither those blocks nor a slot among the running reads. When they
 // read on, their answers are whole, although the cache has dropped their blocks long ago.
 func TestUnreadBlocksCostNothing(t *testing.T) {
 	if testing.Short() {

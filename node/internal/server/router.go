@@ -83,13 +83,13 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 					return err
 				}
 				if found.pool != nil {
-					place := requestOf(w).Hold(found.pool, 1)
-					if place == nil {
+					slot := requestOf(w).Hold(found.pool, 1)
+					if slot == nil {
 						return api.Overloaded(0)
 					}
-					defer place.Release()
+					defer slot.Release()
 					if rt.server != nil && found.pool == rt.server.reads {
-						w.(*answerWriter).reading = place
+						w.(*answerWriter).reading = slot
 					}
 				}
 				return found.handle(w, r)
@@ -248,11 +248,11 @@ func (rt *router) writeBytes(w http.ResponseWriter, status int, buf *bytes.Buffe
 // tryWrite sends nothing and returns false.
 func (rt *router) tryWrite(w http.ResponseWriter, status int, buf *bytes.Buffer) bool {
 	if req := requestOf(w); rt.memory != nil && req != nil && buf.Len() > smallAnswer {
-		place := req.Hold(rt.memory, int64(buf.Cap()))
-		if place == nil {
+		slot := req.Hold(rt.memory, int64(buf.Cap()))
+		if slot == nil {
 			return false
 		}
-		defer place.Release()
+		defer slot.Release()
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(buf.Len()))

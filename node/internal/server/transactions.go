@@ -123,8 +123,8 @@ func (s *Server) submitList(
 	if err != nil {
 		return err
 	}
-	if places := s.admitList(requestOf(w), list); places != nil {
-		defer places.Release()
+	if slots := s.admitList(requestOf(w), list); slots != nil {
+		defer slots.Release()
 	}
 	txs := make([]*block.Tx, 0, len(list))
 	for _, item := range list {
@@ -163,9 +163,9 @@ func (s *Server) submitList(
 
 // admitList counts each element of a list as a request: for the rate limit, and among the open requests. The router has
 // counted the first one. From the first element that exceeds a limit on, all get the error 429, so that the nonces of
-// an account have no gap. The caller must release the place, unless it is nil.
-func (s *Server) admitList(r *fairshare.Request, list []listItem) *fairshare.Place {
-	var places *fairshare.Place
+// an account have no gap. The caller must release the slot, unless it is nil.
+func (s *Server) admitList(r *fairshare.Request, list []listItem) *fairshare.Slot {
+	var slots *fairshare.Slot
 	var refusal *api.Error
 	now := time.Now()
 	take := func(n int) *api.Error {
@@ -173,9 +173,9 @@ func (s *Server) admitList(r *fairshare.Request, list []listItem) *fairshare.Pla
 			return tooManyRequests(wait)
 		}
 		if n == 1 {
-			places = r.Hold(s.submits, 1)
+			slots = r.Hold(s.submits, 1)
 		}
-		if places == nil || !places.Resize(int64(n)) {
+		if slots == nil || !slots.Resize(int64(n)) {
 			return api.Overloaded(0)
 		}
 		return nil
@@ -188,7 +188,7 @@ func (s *Server) admitList(r *fairshare.Request, list []listItem) *fairshare.Pla
 			list[i].err = refusal
 		}
 	}
-	return places
+	return slots
 }
 
 // writeOutcome sends the answer for transactions that the backend has received. Without memory for it the answer is
@@ -219,7 +219,7 @@ func (s *Server) submitError(r *http.Request, tx *block.Tx, err error) error {
 }
 
 // readTxBody reads the body of a request within the bounds of size, memory and time. memory grows with the body.
-func (s *Server) readTxBody(w http.ResponseWriter, r *http.Request, memory *fairshare.Place) ([]byte, error) {
+func (s *Server) readTxBody(w http.ResponseWriter, r *http.Request, memory *fairshare.Slot) ([]byte, error) {
 	limit := int64(s.cfg.BodyBytes)
 	if r.ContentLength > limit {
 		s.drain(w, r)

@@ -27,7 +27,7 @@ import (
 type pending struct {
 	tx     *chain.Tx
 	client fairshare.Client
-	place  *fairshare.Place
+	slot   *fairshare.Slot
 	since  time.Duration // uptime at the submission
 	// unusedAt is a final height at which the nonce was unused. The transaction can only be in a later block.
 	unusedAt block.Height
@@ -250,10 +250,10 @@ func (t *Tracker) add(client fairshare.Client, list []started) []*pending {
 	return added
 }
 
-// makeRoom takes a place for p. If there is none, it gives up the newest transactions of a client that holds more. The
+// makeRoom takes a slot for p. If there is none, it gives up the newest transactions of a client that holds more. The
 // caller holds the lock.
 func (t *Tracker) makeRoom(p *pending) bool {
-	p.place = t.room.Add(p.client, p.tx.Size(), func() bool {
+	p.slot = t.room.Add(p.client, p.tx.Size(), func() bool {
 		t.displaced = append(t.displaced, p)
 		return true
 	})
@@ -261,7 +261,7 @@ func (t *Tracker) makeRoom(p *pending) bool {
 		t.giveUp(other, api.Overloaded(0))
 	}
 	t.displaced = nil
-	return p.place != nil
+	return p.slot != nil
 }
 
 // enqueue queues p for the leader. The queue holds each transaction once. Without a leader nothing leaves the queue, so
@@ -287,7 +287,7 @@ func (t *Tracker) enqueue(p *pending) {
 // usedNonce reports whether the state of a final block has used the transaction's nonce. Then the transaction is final,
 // with this receipt, or the error is its answer. A nonce that is not used needs no look-up. Where this node lacks old
 // receipts, usedNonce asks other members and waits for them. With an unused nonce the error is a *chain.TxError if the
-// transaction's keys may not act for its account: strangers must not fill its places in the pool (PROTOCOL K7).
+// transaction's keys may not act for its account: strangers must not fill its slots in the pool (PROTOCOL K7).
 func (t *Tracker) usedNonce(ctx context.Context, tx *chain.Tx, st *chain.State) (bool, api.Receipt, error) {
 	next, fault, err := st.CheckSender(tx)
 	if fault != nil {
@@ -396,7 +396,7 @@ func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
 		t.sender.Done(p.number)
 	}
 	t.bytes -= int64(p.tx.Size())
-	p.place.Release()
+	p.slot.Release()
 	if t.clients[p.client].pending--; t.clients[p.client].pending == 0 {
 		delete(t.clients, p.client)
 	}

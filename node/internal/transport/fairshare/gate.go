@@ -55,21 +55,21 @@ func (g *Gate) count(id Client, n int) *gateClient {
 	return c
 }
 
-// Slots bounds how many calls run at the same time. A client waits for no more slots than there are, so the next free
-// slot goes to another client if one waits. It is safe for concurrent use.
-type Slots struct {
+// Semaphore bounds how many calls run at the same time. A client waits for no more slots than there are, so the next
+// free slot goes to another client if one waits. It is safe for concurrent use.
+type Semaphore struct {
 	gate  *Gate
 	taken *semaphore.Weighted
 	count int64
 }
 
-// NewSlots returns so many slots.
-func NewSlots(count int) *Slots {
-	return &Slots{gate: NewGate(count), taken: semaphore.NewWeighted(int64(count)), count: int64(count)}
+// NewSemaphore returns a semaphore with count slots.
+func NewSemaphore(count int) *Semaphore {
+	return &Semaphore{gate: NewGate(count), taken: semaphore.NewWeighted(int64(count)), count: int64(count)}
 }
 
 // Take waits for a slot for the client of ctx. The error is that of ctx. Otherwise the caller must call free once.
-func (s *Slots) Take(ctx context.Context) (free func(), err error) {
+func (s *Semaphore) Take(ctx context.Context) (free func(), err error) {
 	leave, err := s.gate.Enter(ctx, 1)
 	if err != nil {
 		return nil, err
@@ -85,4 +85,4 @@ func (s *Slots) Take(ctx context.Context) (free func(), err error) {
 }
 
 // Close waits until all slots are free, and keeps them. The error is that of ctx.
-func (s *Slots) Close(ctx context.Context) error { return s.taken.Acquire(ctx, s.count) }
+func (s *Semaphore) Close(ctx context.Context) error { return s.taken.Acquire(ctx, s.count) }

@@ -31,9 +31,9 @@ func TestGate(t *testing.T) {
 }
 
 // The next free slot goes to another client, however many calls the first one has queued.
-func TestSlotsAlternate(t *testing.T) {
+func TestSemaphoreAlternates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := NewSlots(1)
+		s := NewSemaphore(1)
 		served := make(chan Client, 4)
 		for _, c := range []Client{"a", "a", "a", "b"} {
 			go func() {

@@ -31,16 +31,16 @@ func (l *Listener) Accept() (net.Conn, error) {
 			return nil, temporaryError{err}
 		}
 		// Closing a TCP or Unix connection does not block.
-		place := l.Pool.Take(l.Proxies.holder(raw.RemoteAddr()), 1, func() { _ = raw.Close() })
-		if place == nil {
+		slot := l.Pool.Take(l.Proxies.holder(raw.RemoteAddr()), 1, func() { _ = raw.Close() })
+		if slot == nil {
 			_ = raw.Close()
 			continue
 		}
-		place.SetIdle(true)
+		slot.SetIdle(true)
 		if tcp, ok := raw.(*net.TCPConn); ok && l.WriteBuffer > 0 {
 			_ = tcp.SetWriteBuffer(l.WriteBuffer) // fails only on a closed connection
 		}
-		return &conn{raw, place}, nil
+		return &conn{raw, slot}, nil
 	}
 }
 
@@ -50,18 +50,18 @@ func (l *Listener) ConnState(c net.Conn, state http.ConnState) {
 		c = secure.NetConn()
 	}
 	if c, ok := c.(*conn); ok {
-		c.place.SetIdle(state != http.StateActive)
+		c.slot.SetIdle(state != http.StateActive)
 	}
 }
 
-// conn releases its place when it is closed, also when it is closed twice.
+// conn releases its slot when it is closed, also when it is closed twice.
 type conn struct {
 	net.Conn
-	place *Place
+	slot *Slot
 }
 
 func (c *conn) Close() error {
-	defer c.place.Release()
+	defer c.slot.Release()
 	return c.Conn.Close()
 }
 

@@ -14,28 +14,28 @@ type Pool struct {
 
 	mu      sync.Mutex
 	used    int64
-	serial  uint64 // serial number of the newest place
+	serial  uint64 // serial number of the newest slot
 	clients map[Client]*client
 	order   holderHeap
 }
 
-// client is a holder of places.
+// client holds slots in a pool.
 type client struct {
 	id         Client
 	held       int64
 	index      int       // in Pool.order
-	idle, busy list.List // of *Place, oldest first
+	idle, busy list.List // of *Slot, oldest first
 }
 
-// Place is the share of one connection or request.
-type Place struct {
+// Slot is the share of a [Pool] that one connection or request holds.
+type Slot struct {
 	pool    *Pool
 	owner   *client
 	size    int64
 	serial  uint64
 	giveWay func() bool
-	list    *list.List    // the owner's list with this place
-	element *list.Element // nil after the place was released or has given way
+	list    *list.List    // the owner's list with this slot
+	element *list.Element // nil after the slot was released or has given way
 }
 
 // NewPool returns a pool with this number of units.
@@ -43,18 +43,18 @@ func NewPool(units int64) *Pool {
 	return &Pool{max: units, clients: map[Client]*client{}}
 }
 
-// Take returns a place of size units (at least 1), or nil if there is no room and no other client holds more. The
-// caller must release the place.
+// Take returns a slot of size units (at least 1), or nil if there is no room and no other client holds more. The
+// caller must release the slot.
 //
 // The pool calls giveWay when it needs the units for a client that holds less: at most once and never after Release.
 // The units count as free from then on. The pool is locked during the call, so giveWay must not block or call the pool.
-func (p *Pool) Take(id Client, size int64, giveWay func()) *Place {
+func (p *Pool) Take(id Client, size int64, giveWay func()) *Slot {
 	return p.take(id, size, func() bool { giveWay(); return true })
 }
 
 // take is Take with a giveWay that may refuse.
-func (p *Pool) take(id Client, size int64, giveWay func() bool) *Place {
-	invariant(size > 0, "a place of %d units", size)
+func (p *Pool) take(id Client, size int64, giveWay func() bool) *Slot {
+	invariant(size > 0, "a slot of %d units", size)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := p.clients[id]
@@ -68,10 +68,10 @@ func (p *Pool) take(id Client, size int64, giveWay func() bool) *Place {
 		return nil
 	}
 	p.serial++
-	place := &Place{pool: p, owner: c, size: size, serial: p.serial, giveWay: giveWay, list: &c.busy}
-	place.element = c.busy.PushBack(place)
+	slot := &Slot{pool: p, owner: c, size: size, serial: p.serial, giveWay: giveWay, list: &c.busy}
+	slot.element = c.busy.PushBack(slot)
 	heap.Fix(&p.order, c.index)
-	return place
+	return slot
 }
 
 // Used returns the number of taken units.
@@ -81,34 +81,34 @@ func (p *Pool) Used() int64 {
 	return p.used
 }
 
-// reserve adds n units to the client c. If necessary, it takes places of other clients.
+// reserve adds n units to the client c. If necessary, it takes slots from other clients.
 func (p *Pool) reserve(c *client, n int64) bool {
 	p.add(c, n)
 	for p.used > p.max {
-		place := p.displace(p.order[0], c)
-		if place == nil {
+		slot := p.displace(p.order[0], c)
+		if slot == nil {
 			p.add(c, -n)
 			return false
 		}
-		place.remove()
+		slot.remove()
 	}
 	return true
 }
 
-// displace returns the place of the client most that has given way to the client c, nil if none has.
-func (p *Pool) displace(most, c *client) *Place {
+// displace asks the largest holder, most, to give up a slot for client c. It returns that slot, or nil.
+func (p *Pool) displace(most, c *client) *Slot {
 	if most.idle.Len() == 0 && most.held <= c.held {
 		return nil
 	}
 	if !p.newestFirst {
-		if place := most.first(); place != nil && place.giveWay() {
-			return place
+		if slot := most.first(); slot != nil && slot.giveWay() {
+			return slot
 		}
 		return nil
 	}
 	for element := most.busy.Back(); element != nil; element = element.Prev() {
-		if place := element.Value.(*Place); place.giveWay() {
-			return place
+		if slot := element.Value.(*Slot); slot.giveWay() {
+			return slot
 		}
 	}
 	return nil
@@ -128,62 +128,62 @@ func (p *Pool) forget(c *client) {
 	}
 }
 
-// Resize changes the size of a busy place. It returns false, and changes nothing, if there is no room or if the place
+// Resize changes the size of a busy slot. It returns false, and changes nothing, if there is no room or if the slot
 // has given way.
-func (pl *Place) Resize(size int64) bool {
-	invariant(size > 0, "a place of %d units", size)
-	p := pl.pool
+func (s *Slot) Resize(size int64) bool {
+	invariant(size > 0, "a slot of %d units", size)
+	p := s.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if pl.element == nil || pl.list != &pl.owner.busy {
+	if s.element == nil || s.list != &s.owner.busy {
 		return false
 	}
-	if grow := size - pl.size; grow <= 0 {
-		p.add(pl.owner, grow)
-	} else if !p.reserve(pl.owner, grow) {
+	if grow := size - s.size; grow <= 0 {
+		p.add(s.owner, grow)
+	} else if !p.reserve(s.owner, grow) {
 		return false
 	}
-	pl.size = size
+	s.size = size
 	return true
 }
 
-// SetIdle marks a place as idle, which means that it can give way without a loss. Among the places of one client, and
-// among clients with equal shares, the place that has been idle for the longest time gives way first.
-func (pl *Place) SetIdle(idle bool) {
-	p := pl.pool
+// SetIdle marks a slot as idle, which means that it can give way without a loss. Among the slots of one client, and
+// among clients with equal shares, the slot that has been idle for the longest time gives way first.
+func (s *Slot) SetIdle(idle bool) {
+	p := s.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	to := &pl.owner.busy
+	to := &s.owner.busy
 	if idle {
-		to = &pl.owner.idle
+		to = &s.owner.idle
 	}
-	if pl.element == nil || pl.list == to {
+	if s.element == nil || s.list == to {
 		return
 	}
-	pl.list.Remove(pl.element)
+	s.list.Remove(s.element)
 	p.serial++
-	pl.serial = p.serial
-	pl.list, pl.element = to, to.PushBack(pl)
-	heap.Fix(&p.order, pl.owner.index)
+	s.serial = p.serial
+	s.list, s.element = to, to.PushBack(s)
+	heap.Fix(&p.order, s.owner.index)
 }
 
-// Release returns the units to the pool. It returns false, and does nothing, if the place was released before or has
+// Release returns the units to the pool. It returns false, and does nothing, if the slot was released before or has
 // given way.
-func (pl *Place) Release() bool {
-	pl.pool.mu.Lock()
-	defer pl.pool.mu.Unlock()
-	if pl.element == nil {
+func (s *Slot) Release() bool {
+	s.pool.mu.Lock()
+	defer s.pool.mu.Unlock()
+	if s.element == nil {
 		return false
 	}
-	pl.remove()
+	s.remove()
 	return true
 }
 
-func (pl *Place) remove() {
-	pl.list.Remove(pl.element)
-	pl.element = nil
-	pl.pool.add(pl.owner, -pl.size)
-	pl.pool.forget(pl.owner)
+func (s *Slot) remove() {
+	s.list.Remove(s.element)
+	s.element = nil
+	s.pool.add(s.owner, -s.size)
+	s.pool.forget(s.owner)
 }
 
 // Backlog is a [Pool] for work that waits in an order, such as transactions. It bounds the number of items and their
@@ -203,7 +203,7 @@ func NewBacklog(items, bytes int) *Backlog {
 
 // Add is [Pool.Take] for an item of size bytes. giveWay may return false: then the item stays, and is asked again when
 // the next one needs room.
-func (b *Backlog) Add(id Client, size int, giveWay func() bool) *Place {
+func (b *Backlog) Add(id Client, size int, giveWay func() bool) *Slot {
 	return b.pool.take(id, max(int64(size)*b.items, b.bytes), giveWay)
 }
 
@@ -247,12 +247,12 @@ func (hh *holderHeap) Pop() any {
 	return c
 }
 
-// first returns the client's place that gives way first: the one that has been idle for the longest time, otherwise the
-// oldest. It returns nil for a client without a place.
-func (c *client) first() *Place {
-	for _, places := range []*list.List{&c.idle, &c.busy} {
-		if element := places.Front(); element != nil {
-			return element.Value.(*Place)
+// first returns the client's slot that gives way first: the one that has been idle for the longest time, otherwise the
+// oldest. It returns nil for a client without a slot.
+func (c *client) first() *Slot {
+	for _, slots := range []*list.List{&c.idle, &c.busy} {
+		if element := slots.Front(); element != nil {
+			return element.Value.(*Slot)
 		}
 	}
 	return nil

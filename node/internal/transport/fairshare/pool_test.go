@@ -9,11 +9,11 @@ import (
 
 // model is a simple implementation of a Pool: a list that is searched from the beginning each time.
 type model struct {
-	max    int64
-	places []*modelPlace // ordered by the time when they were taken or last became idle or busy
+	max   int64
+	slots []*modelSlot // ordered by the time when they were taken or last became idle or busy
 }
 
-type modelPlace struct {
+type modelSlot struct {
 	client int
 	size   int64
 	idle   bool
@@ -21,7 +21,7 @@ type modelPlace struct {
 }
 
 func (m *model) held(client int) (sum int64) {
-	for _, p := range m.places {
+	for _, p := range m.slots {
 		if p.client == client {
 			sum += p.size
 		}
@@ -30,13 +30,13 @@ func (m *model) held(client int) (sum int64) {
 }
 
 func (m *model) used() (sum int64) {
-	for _, p := range m.places {
+	for _, p := range m.slots {
 		sum += p.size
 	}
 	return sum
 }
 
-// reserve returns whether a client gets size more units, and which places give way.
+// reserve returns whether a client gets size more units, and which slots give way.
 func (m *model) reserve(client int, size int64) (ok bool, gone []int) {
 	for m.used()+size > m.max {
 		share := func(c int) int64 {
@@ -46,18 +46,18 @@ func (m *model) reserve(client int, size int64) (ok bool, gone []int) {
 			return m.held(c)
 		}
 		most := share(client)
-		for _, p := range m.places {
+		for _, p := range m.slots {
 			most = max(most, share(p.client))
 		}
-		victim := slices.IndexFunc(m.places, func(p *modelPlace) bool { return p.idle && share(p.client) == most })
+		victim := slices.IndexFunc(m.slots, func(p *modelSlot) bool { return p.idle && share(p.client) == most })
 		if victim < 0 && most > share(client) {
-			victim = slices.IndexFunc(m.places, func(p *modelPlace) bool { return share(p.client) == most })
+			victim = slices.IndexFunc(m.slots, func(p *modelSlot) bool { return share(p.client) == most })
 		}
 		if victim < 0 {
 			return false, gone
 		}
-		gone = append(gone, m.places[victim].name)
-		m.places = slices.Delete(m.places, victim, victim+1)
+		gone = append(gone, m.slots[victim].name)
+		m.slots = slices.Delete(m.slots, victim, victim+1)
 	}
 	return true, gone
 }
@@ -70,43 +70,43 @@ func TestPoolFollowsTheModel(t *testing.T) {
 		m := &model{max: 1 + rng.Int64N(40)}
 		p := NewPool(m.max)
 		largest := 1 + rng.Int64N(5)
-		places := map[int]*Place{}
+		slots := map[int]*Slot{}
 		var gone []int
 		clients := 1 + rng.IntN(6)
 		for name := range 300 {
 			gone = gone[:0]
 			var wantGone []int
 			var at int
-			var chosen *modelPlace
-			if len(m.places) > 0 {
-				at = rng.IntN(len(m.places))
-				chosen = m.places[at]
+			var chosen *modelSlot
+			if len(m.slots) > 0 {
+				at = rng.IntN(len(m.slots))
+				chosen = m.slots[at]
 			}
 			switch op := rng.IntN(10); {
 			case op < 5 || chosen == nil:
 				client, size := rng.IntN(clients), 1+rng.Int64N(largest)
 				var ok bool
 				ok, wantGone = m.reserve(client, size)
-				places[name] = p.Take(clientOf(client), size, func() { gone = append(gone, name) })
-				if (places[name] != nil) != ok {
-					t.Fatalf("seed %d, step %d: taken %v, want %v", seed, name, places[name] != nil, ok)
+				slots[name] = p.Take(clientOf(client), size, func() { gone = append(gone, name) })
+				if (slots[name] != nil) != ok {
+					t.Fatalf("seed %d, step %d: taken %v, want %v", seed, name, slots[name] != nil, ok)
 				}
 				if !ok {
 					refused++
 					break
 				}
 				granted++
-				m.places = append(m.places, &modelPlace{client: client, size: size, name: name})
+				m.slots = append(m.slots, &modelSlot{client: client, size: size, name: name})
 			case op < 7:
-				places[chosen.name].Release()
-				places[chosen.name].Release()
-				m.places = slices.Delete(m.places, at, at+1)
+				slots[chosen.name].Release()
+				slots[chosen.name].Release()
+				m.slots = slices.Delete(m.slots, at, at+1)
 			case op < 9:
 				idle := rng.IntN(2) == 0
-				places[chosen.name].SetIdle(idle)
+				slots[chosen.name].SetIdle(idle)
 				if idle != chosen.idle {
 					chosen.idle = idle
-					m.places = append(slices.Delete(m.places, at, at+1), chosen)
+					m.slots = append(slices.Delete(m.slots, at, at+1), chosen)
 				}
 			default:
 				size := 1 + rng.Int64N(2*largest)
@@ -114,7 +114,7 @@ func TestPoolFollowsTheModel(t *testing.T) {
 				if ok && size > chosen.size {
 					ok, wantGone = m.reserve(chosen.client, size-chosen.size)
 				}
-				if got := places[chosen.name].Resize(size); got != ok {
+				if got := slots[chosen.name].Resize(size); got != ok {
 					t.Fatalf("seed %d, step %d: resized %v, want %v", seed, name, got, ok)
 				}
 				if ok {
@@ -129,9 +129,9 @@ func TestPoolFollowsTheModel(t *testing.T) {
 				t.Fatalf("seed %d, step %d: %d units used, want %d of %d", seed, name, p.Used(), m.used(), m.max)
 			}
 		}
-		for _, place := range places {
-			if place != nil {
-				place.Release()
+		for _, slot := range slots {
+			if slot != nil {
+				slot.Release()
 			}
 		}
 		if p.Used() != 0 || len(p.clients) != 0 || len(p.order) != 0 {
@@ -157,14 +157,14 @@ func TestFloodDisplacesItself(t *testing.T) {
 	}
 	for i := range units / 2 {
 		if p.Take(clientOf(2), 1, func() { t.Error("the small client gave way") }) == nil {
-			t.Fatalf("refused with %d places of %d", i, units)
+			t.Fatalf("refused with %d slots of %d", i, units)
 		}
 		if p.Take(clientOf(1), 1, func() {}) != nil {
 			t.Fatal("the flood goes on")
 		}
 	}
 	if displaced != units/2 {
-		t.Errorf("%d places gave way, want %d", displaced, units/2)
+		t.Errorf("%d slots gave way, want %d", displaced, units/2)
 	}
 }
 

@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// ErrGaveWay is the cause of a request's cancelled context when a client that holds less needed its place.
+// ErrGaveWay is the cause of a request's cancelled context when a client that holds less needed its slot.
 var ErrGaveWay = errors.New("the request gave way to another client")
 
 // Request is an HTTP request that may have to give way. Then its context ends with [ErrGaveWay] and its writes fail.
-// One request may hold places in several pools.
+// One request may hold slots in several pools.
 type Request struct {
 	*http.Request
-	// Client is the holder of the request's places.
+	// Client is the holder of the request's slots.
 	Client Client
 
 	cancel  context.CancelCauseFunc
@@ -29,8 +29,8 @@ func NewRequest(w http.ResponseWriter, r *http.Request, client Client) *Request 
 	return &Request{Request: r.WithContext(ctx), Client: client, cancel: cancel, control: http.NewResponseController(w)}
 }
 
-// Hold takes a place of size units, or returns nil if there is no room. Release the place before the handler returns.
-func (r *Request) Hold(p *Pool, size int64) *Place { return p.Take(r.Client, size, r.giveWay) }
+// Hold takes a slot of size units, or returns nil if there is no room. Release the slot before the handler returns.
+func (r *Request) Hold(p *Pool, size int64) *Slot { return p.Take(r.Client, size, r.giveWay) }
 
 // giveWay leaves the read deadline alone, because net/http treats an expired one as a lost connection.
 func (r *Request) giveWay() {

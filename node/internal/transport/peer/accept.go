@@ -49,16 +49,16 @@ func (l *Link) countRefused(from net.Addr, err error) {
 	}
 }
 
-// serve handles an incoming connection until it ends. pending is its place until a peer has proved its key.
-func (l *Link) serve(raw net.Conn, pending *fairshare.Place) {
+// serve handles an incoming connection until it ends. pending is its slot until a peer has proved its key.
+func (l *Link) serve(raw net.Conn, pending *fairshare.Slot) {
 	defer pending.Release()
 	defer func() { _ = raw.Close() }()
 	r, conn, err := l.authenticate(raw)
-	// A connection of the shared protocol keeps its place among the strangers. Its secret may be stolen or revoked, so
-	// it must not take the place of a peer.
+	// A connection of the shared protocol keeps its slot among the strangers. Its secret may be stolen or revoked, so
+	// it must not occupy a peer's slot.
 	if err == nil && r != nil {
-		if place := l.limiter.admit(pending); place != nil {
-			defer place.Release()
+		if slot := l.limiter.admit(pending); slot != nil {
+			defer slot.Release()
 		} else {
 			err = refusal("too many connections")
 		}
@@ -211,18 +211,18 @@ func newConnLimiter(maxPending, maxOpen int) *connLimiter {
 	return &connLimiter{fairshare.NewPool(int64(maxPending)), fairshare.NewPool(int64(maxOpen - maxPending))}
 }
 
-// enter returns a place for a new connection, or nil if there is none.
-func (l *connLimiter) enter(c net.Conn) *fairshare.Place {
-	place := l.pending.Take(fairshare.ClientOf(c.RemoteAddr()), 1, func() { _ = c.Close() }) // does not block
-	if place != nil {
-		place.SetIdle(true)
+// enter returns a slot for a new connection, or nil if there is none.
+func (l *connLimiter) enter(c net.Conn) *fairshare.Slot {
+	slot := l.pending.Take(fairshare.ClientOf(c.RemoteAddr()), 1, func() { _ = c.Close() }) // does not block
+	if slot != nil {
+		slot.SetIdle(true)
 	}
-	return place
+	return slot
 }
 
 // admit moves an authenticated connection to the second pool. It returns nil if the connection was displaced before or
 // the pool is full. The pool counts all peers as one client, so that no peer displaces another.
-func (l *connLimiter) admit(pending *fairshare.Place) *fairshare.Place {
+func (l *connLimiter) admit(pending *fairshare.Slot) *fairshare.Slot {
 	if !pending.Release() {
 		return nil
 	}

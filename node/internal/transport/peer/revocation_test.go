@@ -91,18 +91,18 @@ func (h holder) ServeConn(_ context.Context, conn net.Conn, _ block.Key) {
 
 // The link cannot know whether a shared secret is stolen.
 func TestSharedProtocolCannotBlockPeers(t *testing.T) {
-	const places = 4 // of the peers
-	h := holder{make(chan struct{}, places)}
+	const slots = 4 // of the peers
+	h := holder{make(chan struct{}, slots)}
 	protocol := NewSharedProtocol("test/1", nil, h)
 	nodes := cluster(t, 2, func(_ int, cfg *Config) {
 		cfg.MaxHandshakes = 8
-		cfg.MaxConns = 8 + places
+		cfg.MaxConns = 8 + slots
 		cfg.HandshakeTimeout = time.Hour
 		cfg.Shared = protocol.ServedBy(h)
 	})
 	n := nodes[0]
 	n.Start()
-	for range places {
+	for range slots {
 		if err := protocol.Client(dialRaw(t, n)).HandshakeContext(ctxFor(t)); err != nil {
 			t.Fatal(err)
 		}
