@@ -68,8 +68,8 @@ type tip struct {
 	earliest  int64 // the first block that the node has
 	block     int64
 	blockTime time.Time
-	now       signstate.Place // height and round of the consensus
-	vote      signstate.Place // the validator's newest vote at this height, or zero
+	now       signstate.HRS // height and round of the consensus
+	vote      signstate.HRS // the validator's newest vote at this height, or zero
 }
 
 // watch follows the chain until it has the commits of two heights that began after the call, for limit at most. If
@@ -136,7 +136,7 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 // while another one answers is not asked again.
 func (r *chainReader) look(ctx context.Context) (tip, error) {
 	var best tip
-	var vote signstate.Place
+	var vote signstate.HRS
 	var answered []rpc
 	var errs []error
 	for _, node := range r.nodes {
@@ -180,19 +180,19 @@ func (r *chainReader) tipOf(ctx context.Context, node rpc) (tip, error) {
 	}
 	consensus, err := decodeResult[struct {
 		State struct {
-			Place string          `json:"height/round/step"`
+			HRS   string          `json:"height/round/step"`
 			Votes json.RawMessage `json:"height_vote_set"`
 		} `json:"round_state"`
 	}](body)
 	t := tip{node: node, earliest: blocks.Earliest, block: blocks.Height, blockTime: blocks.Time}
 	if err == nil {
-		_, err = fmt.Sscanf(consensus.State.Place, "%d/%d/", &t.now.Height, &t.now.Round)
+		_, err = fmt.Sscanf(consensus.State.HRS, "%d/%d/", &t.now.Height, &t.now.Round)
 	}
 	if err != nil {
 		return tip{}, fmt.Errorf("/consensus_state of %v: %w", node, err)
 	}
 	// The consensus is behind the blocks during a commit, and behind a proxy that has a cache or several nodes.
-	t.now = signstate.Later(t.now, signstate.Place{Height: t.block + 1})
+	t.now = signstate.Later(t.now, signstate.HRS{Height: t.block + 1})
 	for _, m := range votePattern.FindAllStringSubmatch(string(consensus.State.Votes), -1) {
 		if !strings.HasPrefix(r.address.String(), m[1]) {
 			continue
@@ -202,7 +202,7 @@ func (r *chainReader) tipOf(ctx context.Context, node rpc) (tip, error) {
 		if err := errors.Join(badHeight, badRound); err != nil {
 			return tip{}, fmt.Errorf("/consensus_state of %v: %w", node, err)
 		}
-		vote := signstate.Place{Height: height, Round: int32(round), Step: signstate.Prevote}
+		vote := signstate.HRS{Height: height, Round: int32(round), Step: signstate.Prevote}
 		if m[4] == "Precommit" {
 			vote.Step = signstate.Precommit
 		}
@@ -212,15 +212,15 @@ func (r *chainReader) tipOf(ctx context.Context, node rpc) (tip, error) {
 }
 
 // newestPrecommit returns the validator's newest precommit in the node's commits from a height on, or zero.
-func (r *chainReader) newestPrecommit(ctx context.Context, t tip, from int64) (signstate.Place, error) {
+func (r *chainReader) newestPrecommit(ctx context.Context, t tip, from int64) (signstate.HRS, error) {
 	for height := t.block; height >= max(from, t.earliest, t.block-maxCommits, 1); height-- {
 		vote, _, err := t.node.readPrecommit(ctx, height, r.address)
 		if err != nil {
-			return signstate.Place{}, err
+			return signstate.HRS{}, err
 		}
 		if vote != nil {
-			return signstate.Place{Height: height, Round: vote.Round, Step: signstate.Precommit}, nil
+			return signstate.HRS{Height: height, Round: vote.Round, Step: signstate.Precommit}, nil
 		}
 	}
-	return signstate.Place{}, nil
+	return signstate.HRS{}, nil
 }

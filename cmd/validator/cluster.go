@@ -47,12 +47,12 @@ func openCluster(cfg *config, opt driver.Options) (*cluster, error) {
 	return c, nil
 }
 
-// decide returns the entry of the cluster for the place of want. A majority has it on disk, and no other entry can ever
-// be decided for this place. So it is safe to sign it at any later time.
+// decide returns the entry of the cluster for the HRS of want. A majority has it on disk, and no other entry can ever
+// be decided for this HRS. So it is safe to sign it at any later time.
 func (c *cluster) decide(ctx context.Context, v *validator, key signstate.Key, want signstate.Entry) (signstate.Entry,
 	error,
 ) {
-	c.letLeaderBegin(ctx, v.ID, want.Place)
+	c.letLeaderBegin(ctx, v.ID, want.HRS)
 	state, err := c.update(ctx, signstate.SignRequest(v.ID, key, signstate.MachineOf(string(c.node.ID())), want))
 	if chain, ok := signstate.Find(state, v.ID); ok { // a refusal has a decided state too
 		v.memory.Add(chain)
@@ -60,12 +60,12 @@ func (c *cluster) decide(ctx context.Context, v *validator, key signstate.Key, w
 	if err != nil {
 		return signstate.Entry{}, err
 	}
-	return signstate.Decided(state, v.ID, want.Place)
+	return signstate.Decided(state, v.ID, want.HRS)
 }
 
-// letLeaderBegin waits on other machines until the leader has installed an entry for the place, for leaderFirst at
+// letLeaderBegin waits on other machines until the leader has installed an entry for the HRS, for leaderFirst at
 // most.
-func (c *cluster) letLeaderBegin(ctx context.Context, chain string, p signstate.Place) {
+func (c *cluster) letLeaderBegin(ctx context.Context, chain string, p signstate.HRS) {
 	ctx, cancel := context.WithTimeout(ctx, leaderFirst)
 	defer cancel()
 	for {
@@ -81,12 +81,12 @@ func (c *cluster) letLeaderBegin(ctx context.Context, chain string, p signstate.
 	}
 }
 
-// newest returns the newest place of an open chain that this machine has in its register. It may not be decided yet.
-func newest(s core.Status, chain string) signstate.Place {
+// newest returns the newest HRS of an open chain that this machine has in its register. It may not be decided yet.
+func newest(s core.Status, chain string) signstate.HRS {
 	if c, ok := signstate.Find(s.Cfg.Register, chain); ok && c.Open() {
-		return c.Entries[0].Place
+		return c.Entries[0].HRS
 	}
-	return signstate.Place{}
+	return signstate.HRS{}
 }
 
 // watchNodes makes this machine unfit to lead while none of its nodes of a chain takes part in consensus, but other
@@ -95,7 +95,7 @@ func newest(s core.Status, chain string) signstate.Place {
 // advances.
 func (c *cluster) watchNodes(ctx context.Context, validators []*validator) {
 	behind := map[*validator]time.Time{} // since when
-	seen := map[*validator]signstate.Place{}
+	seen := map[*validator]signstate.HRS{}
 	reported := core.Fit
 	for now := range wait.Ticks(ctx, maxBehind/10, nil) {
 		fitness := core.Fit
@@ -103,14 +103,14 @@ func (c *cluster) watchNodes(ctx context.Context, validators []*validator) {
 			fitness = core.Unfit
 		}
 		for _, v := range validators {
-			place := newest(c.node.Status(), v.ID)
-			if place != seen[v] {
-				seen[v] = place
+			hrs := newest(c.node.Status(), v.ID)
+			if hrs != seen[v] {
+				seen[v] = hrs
 				v.advanced.Store(&now)
 			}
 			since, was := behind[v]
 			switch {
-			case place.Compare(v.latest()) <= 0:
+			case hrs.Compare(v.latest()) <= 0:
 				delete(behind, v)
 			case !was:
 				behind[v] = now

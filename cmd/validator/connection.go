@@ -69,7 +69,7 @@ func (c *connection) serve(ctx context.Context) {
 	}
 	for ctx.Err() == nil {
 		err := c.serveOnce(ctx)
-		c.signer.setLatest(signstate.Place{})
+		c.signer.setLatest(signstate.HRS{})
 		if old := c.swap(&c.down, err); ctx.Err() == nil && (old == nil || errors.Is(old, errNotDialed)) {
 			c.log.Warn().Err(err).Msg("no connection to the node; is it running, with this priv_validator_laddr?")
 		}
@@ -178,11 +178,11 @@ type validator struct {
 	connections []*connection
 	watchers    []*watcher
 	memory      signstate.Memory
-	advanced    atomic.Pointer[time.Time] // when this machine has last seen a new place in the register
+	advanced    atomic.Pointer[time.Time] // when this machine has last seen a new HRS in the register
 }
 
-// latest returns the highest place among the last requests of the connected nodes.
-func (v *validator) latest() (p signstate.Place) {
+// latest returns the highest HRS among the last requests of the connected nodes.
+func (v *validator) latest() (p signstate.HRS) {
 	for _, c := range v.connections {
 		p = signstate.Later(p, c.signer.latest())
 	}

@@ -183,7 +183,7 @@ func forgetCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "forget --chain-id ID",
 		Short: "remove an exported chain from the cluster's state",
-		Long: fmt.Sprintf("Export the chain first. Its last signed place is lost, so a later import can open places\n"+
+		Long: fmt.Sprintf("Export the chain first. Its last signed HRS is lost, so a later import can open heights\n"+
 			"that were signed: that is for a testnet that begins again under the same id. The command also makes\n"+
 			"room: the cluster has %d chains at most, including the exported ones.", signstate.MaxChains),
 		Args: cobra.NoArgs,

@@ -58,7 +58,7 @@ func (r *chainReader) started(ctx context.Context, g *signstate.Genesis) (bool, 
 					g.Height)
 			}
 			answered = answered || err == nil
-			started = started || t.block > 0 || t.vote != signstate.Place{}
+			started = started || t.block > 0 || t.vote != signstate.HRS{}
 		}
 	}
 	r.nodes = asked

@@ -27,7 +27,7 @@ func importCommand() *cobra.Command {
 	var i importer
 	cmd := &cobra.Command{
 		Use:   "import (--state FILE | --from-chain | --genesis FILE)",
-		Short: "begin to sign a chain, above the last place that was signed elsewhere",
+		Short: "start signing a chain, above the last height/round/step (HRS) signed elsewhere",
 		Long: "Stop the signer that has signed until now, and make sure that it cannot start again. Then import its\n" +
 			"state file on one of the machines. Files of CometBFT, horcrux and tmkms are read as they are.\n\n" +
 			"The command watches the chain for about four blocks. It refuses a file that is older than the\n" +
@@ -42,7 +42,7 @@ func importCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar(&i.chainID, "chain-id", "", "the chain, if the config has more than one")
 	f.StringArrayVar(&i.files, "state", nil, "state file of the signer before; of several, the newest counts")
-	f.BoolVar(&i.fromChain, "from-chain", false, "find the place on the chain, if there is no state file")
+	f.BoolVar(&i.fromChain, "from-chain", false, "read the last signed HRS from the chain if there is no state file")
 	f.StringVar(&i.genesis, "genesis", "", "genesis file of a new chain")
 	f.StringArrayVar(&i.rpc, "rpc", nil, "URL of a node that you trust, beside the first rpc of the config")
 	f.DurationVar(&i.wait, "wait", time.Minute, "how long to wait for new blocks")
@@ -120,15 +120,15 @@ func (i *importer) choose(cfg *config) (chainConfig, *signstate.Genesis, error) 
 	return chain, genesis, err
 }
 
-// newestFile returns the newest place in the files, or nil without files.
-func (i *importer) newestFile(cmd *cobra.Command, chain chainConfig) (*signstate.Place, error) {
+// newestFile returns the newest HRS in the files, or nil without files.
+func (i *importer) newestFile(cmd *cobra.Command, chain chainConfig) (*signstate.HRS, error) {
 	if i.fromChain || i.genesis != "" {
 		return nil, nil
 	}
 	if len(i.files) == 0 {
 		return nil, errors.New("name a file with --state, or use --from-chain")
 	}
-	var newest signstate.Place
+	var newest signstate.HRS
 	for _, path := range i.files {
 		last, origin, err := readState(path, chain)
 		if err == nil {

@@ -241,7 +241,7 @@ func TestStateFiles(t *testing.T) {
 // TestExportedFiles: tmkms signs a vote for no block at the step of a file without a block. So its file must have the
 // step after the last signed one, which is the same number.
 func TestExportedFiles(t *testing.T) {
-	c, last := chainConfig{ID: chain}, signstate.Place{Height: 7, Round: 1, Step: signstate.Prevote}
+	c, last := chainConfig{ID: chain}, signstate.HRS{Height: 7, Round: 1, Step: signstate.Prevote}
 	for format, want := range map[stateFormat]string{
 		formatCometBFT: `{"baton_validator":true,"height":"7","round":1,"step":2}`,
 		formatHorcrux:  `{"height":"7","nonce_public":null,"round":"1","step":2}`,

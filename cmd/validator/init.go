@@ -111,7 +111,7 @@ func writeMachine(dir string, files map[string][]byte) (*config, error) {
 	return loadConfig(filepath.Join(dir, configFile))
 }
 
-// describeMachine returns lines with the place of a machine's files, and the settings of its nodes.
+// describeMachine returns lines with the location of a machine's files and the settings for its nodes.
 func describeMachine(dir string, c *config) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "copy the files of %s to /etc/baton-validator on machine %s\n", dir, c.raftify.ID)

@@ -28,7 +28,7 @@ type signer struct {
 	report func(err error, took time.Duration) // err is nil for a signature
 
 	mu    sync.Mutex
-	asked signstate.Place // of the last request of the node; not the highest one, which may be false
+	asked signstate.HRS // of the last request of the node; not the highest one, which may be false
 }
 
 // errNoDecision is returned when a request has waited in vain for the other machines.
@@ -37,21 +37,21 @@ var errNoDecision = errors.New("no decision in time, because less than a majorit
 // keyOf returns the beginning of the key's address.
 func keyOf(key crypto.PrivKey) signstate.Key { return signstate.Key(key.PubKey().Address()[:8]) }
 
-func (s *signer) latest() signstate.Place {
+func (s *signer) latest() signstate.HRS {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.asked
 }
 
-func (s *signer) setLatest(p signstate.Place) {
+func (s *signer) setLatest(p signstate.HRS) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.asked = p
 }
 
-// agree returns the entry that was decided for the place of want. It has the hash of want, but maybe another time.
+// agree returns the entry that was decided for the HRS of want. It has the hash of want, but maybe another time.
 func (s *signer) agree(ctx context.Context, want signstate.Entry) (signstate.Entry, error) {
-	s.setLatest(want.Place)
+	s.setLatest(want.HRS)
 	start := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -66,7 +66,7 @@ func (s *signer) agree(ctx context.Context, want signstate.Entry) (signstate.Ent
 	return got, err
 }
 
-// voteEntry returns the place, hash and time of a vote.
+// voteEntry returns the HRS, hash and time of a vote.
 func voteEntry(chain string, vote *cmtproto.Vote) (signstate.Entry, error) {
 	if vote == nil {
 		return signstate.Entry{}, errors.New("the request has no vote")
@@ -86,9 +86,9 @@ func voteEntry(chain string, vote *cmtproto.Vote) (signstate.Entry, error) {
 	timeless := *vote
 	timeless.Timestamp = time.Time{}
 	return signstate.Entry{
-		Place: signstate.Place{Height: vote.Height, Round: vote.Round, Step: step},
-		Hash:  sha256.Sum256(types.VoteSignBytes(chain, &timeless)),
-		Time:  vote.Timestamp.UnixNano(),
+		HRS:  signstate.HRS{Height: vote.Height, Round: vote.Round, Step: step},
+		Hash: sha256.Sum256(types.VoteSignBytes(chain, &timeless)),
+		Time: vote.Timestamp.UnixNano(),
 	}, nil
 }
 
@@ -130,7 +130,7 @@ func (s *signer) signProposal(ctx context.Context, p *cmtproto.Proposal) error {
 	}
 	bytes := types.ProposalSignBytes(s.chain, p)
 	_, err := s.agree(ctx, signstate.Entry{
-		Place: signstate.Place{Height: p.Height, Round: p.Round, Step: signstate.Propose}, Hash: sha256.Sum256(bytes),
+		HRS: signstate.HRS{Height: p.Height, Round: p.Round, Step: signstate.Propose}, Hash: sha256.Sum256(bytes),
 	})
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ const chain = "test-1"
 func machines(t *testing.T, n int) ([]*signer, *[]error) {
 	t.Helper()
 	key := ed25519.GenPrivKey()
-	state, err := signstate.Change(nil, signstate.ImportRequest(nil, chain, keyOf(key), signstate.Place{}, 0))
+	state, err := signstate.Change(nil, signstate.ImportRequest(nil, chain, keyOf(key), signstate.HRS{}, 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func machines(t *testing.T, n int) ([]*signer, *[]error) {
 					return signstate.Entry{}, err
 				}
 				state = next
-				return signstate.Decided(state, chain, want.Place)
+				return signstate.Decided(state, chain, want.HRS)
 			},
 		}
 	}

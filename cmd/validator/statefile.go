@@ -72,9 +72,9 @@ type stateFile struct {
 	Exported  bool            `json:"baton_validator"`
 }
 
-// readState returns the last signed place in a file, and words for the origin of the file. The signed message in the
-// file, if there is one, must fit the place, the chain and its key.
-func readState(path string, c chainConfig) (last signstate.Place, origin string, err error) {
+// readState returns the last signed HRS in a file, and words for the origin of the file. The signed message in the
+// file, if there is one, must fit the HRS, the chain and its key.
+func readState(path string, c chainConfig) (last signstate.HRS, origin string, err error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return last, "", err
@@ -87,7 +87,7 @@ func readState(path string, c chainConfig) (last signstate.Place, origin string,
 	if errors.Join(err, badHeight, badRound, badStep) != nil {
 		return last, "", fmt.Errorf("%s is no state file of CometBFT, horcrux or tmkms", path)
 	}
-	last = signstate.Place{Height: int64(height), Round: int32(round), Step: signstate.Step(step)}
+	last = signstate.HRS{Height: int64(height), Round: int32(round), Step: signstate.Step(step)}
 	next := min(last.Step+1, signstate.Precommit)
 	switch {
 	case s.BlockID != nil:
@@ -111,7 +111,7 @@ func readState(path string, c chainConfig) (last signstate.Place, origin string,
 	return last, origin, nil
 }
 
-func (s *stateFile) check(c chainConfig, last signstate.Place, name string) error {
+func (s *stateFile) check(c chainConfig, last signstate.HRS, name string) error {
 	message, err := hex.DecodeString(s.SignBytes)
 	if err != nil {
 		message, err = base64.StdEncoding.DecodeString(s.SignBytes)
@@ -136,15 +136,15 @@ func (s *stateFile) check(c chainConfig, last signstate.Place, name string) erro
 	return nil
 }
 
-// parseSignBytes returns the chain and the place of a vote or proposal.
-func parseSignBytes(message []byte) (string, signstate.Place, error) {
+// parseSignBytes returns the chain and the HRS of a vote or proposal.
+func parseSignBytes(message []byte) (string, signstate.HRS, error) {
 	var p cmtproto.CanonicalProposal
 	if protoio.UnmarshalDelimited(message, &p) == nil && p.Type == cmtproto.ProposalType {
-		return p.ChainID, signstate.Place{Height: p.Height, Round: int32(p.Round), Step: signstate.Propose}, nil
+		return p.ChainID, signstate.HRS{Height: p.Height, Round: int32(p.Round), Step: signstate.Propose}, nil
 	}
 	var v cmtproto.CanonicalVote
 	err := protoio.UnmarshalDelimited(message, &v)
-	at := signstate.Place{Height: v.Height, Round: int32(v.Round), Step: signstate.Prevote}
+	at := signstate.HRS{Height: v.Height, Round: int32(v.Round), Step: signstate.Prevote}
 	if v.Type == cmtproto.PrecommitType {
 		at.Step = signstate.Precommit
 	}
@@ -152,15 +152,15 @@ func parseSignBytes(message []byte) (string, signstate.Place, error) {
 }
 
 // writeState writes a file with which another signer goes on above last. It does not replace a later state.
-func writeState(path string, format stateFormat, c chainConfig, last signstate.Place) error {
+func writeState(path string, format stateFormat, c chainConfig, last signstate.HRS) error {
 	limit := last
 	if format == formatTmkms {
 		limit.Step = min(last.Step+1, signstate.Precommit) // as readState reads the file below
 	}
 	if have, _, err := readState(path, c); err == nil && have.Compare(limit) > 0 {
-		return fmt.Errorf("%s has the later place %v: keep that file", path, have)
+		return fmt.Errorf("%s already contains the later HRS %v: keep that file", path, have)
 	}
-	// CometBFT and horcrux refuse the place itself, because the file has no signature.
+	// CometBFT and horcrux refuse the HRS itself, because the file has no signature.
 	file := map[string]any{"height": fmt.Sprint(last.Height), "round": fmt.Sprint(last.Round), "step": last.Step}
 	switch format {
 	case formatCometBFT:

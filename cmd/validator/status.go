@@ -91,7 +91,7 @@ type (
 		Connected bool         `json:"connected"` // to any node
 		Open      bool         `json:"open"`
 		OtherKey  bool         `json:"other_key"` // this machine's key is not the one of the chain, so it does not sign
-		// Last is the place above which the cluster signs.
+		// Last is the HRS above which the cluster signs.
 		Last string `json:"last"`
 		// Height and Round are those of the last signature of any machine, or 0.
 		Height int64 `json:"height"`

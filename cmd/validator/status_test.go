@@ -51,7 +51,7 @@ func TestStatusSaysWhy(t *testing.T) {
 	h := newWatched(t)
 	node := h.node
 	h.show(h.precommit(7, block(1)))
-	node.answers(t, "a later place", 6, 1)
+	node.answers(t, "a later height/round/step", 6, 1)
 	h.reports(reasonSilent, verdictCritical, "since the import of 7/0/3; the last request failed")
 	if failed := node.vote(t, chain, vote(cmtproto.PrevoteType, 8, block(1), 100)); failed != nil { // in 1970
 		t.Fatal(failed)

@@ -122,8 +122,8 @@ func (w *watcher) judge(ctx context.Context, vote signstate.Entry) error {
 	if chain.Key != keyOf(w.chain.key) || !w.memory.Foreign(chain, vote) {
 		return nil
 	}
-	w.log.Error().Stringer("place", vote.Place).Msg("another signer uses the validator's key; closing the chain")
-	_, err = w.update(ctx, signstate.AlarmRequest(chain, vote.Place))
+	w.log.Error().Stringer("hrs", vote.HRS).Msg("another signer uses the validator's key; closing the chain")
+	_, err = w.update(ctx, signstate.AlarmRequest(chain, vote.HRS))
 	return err
 }
 

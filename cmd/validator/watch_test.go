@@ -156,7 +156,7 @@ func TestLyingRPC(t *testing.T) {
 	w.own(51)
 }
 
-// TestTestnetBeginsAgain: the votes from before are valid on the new chain, and above its newest place. Another chain
+// TestTestnetBeginsAgain: the votes from before are valid on the new chain, and above its newest HRS. Another chain
 // with the same key keeps its state.
 func TestTestnetBeginsAgain(t *testing.T) {
 	t.Parallel()

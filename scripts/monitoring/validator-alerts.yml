@@ -9,7 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Another signer has used the key of {{ $labels.job }}"
-          description: "Stop it and delete its key. `baton-validator status` has the place."
+          description: "Stop it and delete its key. `baton-validator status` shows the height of its vote."
 
       # The validator misses blocks, whatever the cause is.
       - alert: ValidatorNotSigning

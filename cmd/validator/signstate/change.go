@@ -7,17 +7,17 @@ import (
 )
 
 var (
-	// ErrNotImported is returned when the last signed place of the chain was not imported yet, or the chain was
+	// ErrNotImported is returned when the last signed HRS of the chain was not imported yet, or the chain was
 	// exported.
-	ErrNotImported = errors.New("nothing may be signed before an import of the last signed place")
-	// ErrPassed is returned for a place below the newest one.
-	ErrPassed = errors.New("a later place was signed already")
-	// ErrConflict is returned when another message was decided for the place.
-	ErrConflict = errors.New("another message was signed at this place")
+	ErrNotImported = errors.New("nothing may be signed until the last signed height/round/step is imported")
+	// ErrPassed is returned for an HRS below the newest one.
+	ErrPassed = errors.New("a later height/round/step has already been signed")
+	// ErrConflict is returned when another message was decided for the HRS.
+	ErrConflict = errors.New("another message was signed at this height/round/step")
 	// ErrKey is returned when the request is for another key than the one of the chain.
 	ErrKey = errors.New("the other machines have another key for this chain")
-	// ErrOld is returned for an import of a place below the one where the chain was exported.
-	ErrOld = errors.New("the imported place is older than the last one that was signed here")
+	// ErrOld is returned for an import of an HRS below the one where the chain was exported.
+	ErrOld = errors.New("the imported height/round/step is older than the last one signed here")
 	// ErrMoved is returned for an import or export that arrives after a later one.
 	ErrMoved = errors.New("the chain was imported, exported or closed since the command began: check the status")
 	// ErrFull is returned for an import when the state has MaxChains other chains.
@@ -115,8 +115,8 @@ func (r rules) sign(c *Chain, ask Chain) error {
 		return ErrNotImported
 	case c.Key != ask.Key:
 		return fmt.Errorf("%w: %v instead of %v", ErrKey, c.Key, ask.Key)
-	case want.Compare(newest.Place) > 0:
-		if ok, err := r.mayAdvance(c, want.Place, ask.Claim.By); !ok {
+	case want.Compare(newest.HRS) > 0:
+		if ok, err := r.mayAdvance(c, want.HRS, ask.Claim.By); !ok {
 			return err
 		}
 		c.Claim = Claim{}
@@ -124,17 +124,17 @@ func (r rules) sign(c *Chain, ask Chain) error {
 		c.Entries = c.Entries[:min(len(c.Entries), kept)]
 		return nil
 	}
-	have, ok := c.Find(want.Place)
+	have, ok := c.Find(want.HRS)
 	switch {
 	case !ok:
-		return fmt.Errorf("%w: %v is below %v", ErrPassed, want.Place, newest.Place)
+		return fmt.Errorf("%w: %v is below %v", ErrPassed, want.HRS, newest.HRS)
 	case have.Hash != want.Hash:
-		return fmt.Errorf("%w: %v", ErrConflict, want.Place)
+		return fmt.Errorf("%w: %v", ErrConflict, want.HRS)
 	}
 	return nil
 }
 
-// doImport opens the chain above the place in ask. A repeated import changes nothing.
+// doImport opens the chain above the HRS in ask. A repeated import changes nothing.
 func (c *Chain) doImport(ask Chain) error {
 	last, newest := ask.Newest(), Later(c.Newest(), c.Foreign)
 	ask.earlier = c.LastSigned()
@@ -154,7 +154,7 @@ func (c *Chain) doImport(ask Chain) error {
 	return nil
 }
 
-// lower replaces an import after which nothing was signed, and opens the chain above the place in ask (M12). It counts
+// lower replaces an import after which nothing was signed, and opens the chain above the HRS in ask (M12). It counts
 // as an export and an import, so that a late copy of the wrong import has no effect.
 func (c *Chain) lower(ask Chain) error {
 	next := (ask.Moves + 1) | 1
@@ -186,10 +186,10 @@ func (c *Chain) export(ask Chain) error {
 	return nil
 }
 
-// Find returns the entry at a place, if it is still kept.
-func (c *Chain) Find(p Place) (Entry, bool) {
+// Find returns the entry at an HRS, if it is still kept.
+func (c *Chain) Find(p HRS) (Entry, bool) {
 	for _, e := range c.Entries {
-		if e.Place == p {
+		if e.HRS == p {
 			return e, true
 		}
 	}

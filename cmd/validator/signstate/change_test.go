@@ -14,7 +14,7 @@ import (
 var key = Key{1, 2, 3}
 
 func entry(h int64, round int32, step Step, what byte) Entry {
-	return Entry{Place: Place{h, round, step}, Hash: [32]byte{what}, Time: int64(what)}
+	return Entry{HRS: HRS{h, round, step}, Hash: [32]byte{what}, Time: int64(what)}
 }
 
 func TestChange(t *testing.T) {
@@ -22,7 +22,7 @@ func TestChange(t *testing.T) {
 	sign := func(h int64, round int32, step Step, what byte) func([]byte) []byte {
 		return fixed(SignRequest("hub", key, 1, entry(h, round, step, what)))
 	}
-	imports := func(chain string, key Key, last Place) func([]byte) []byte {
+	imports := func(chain string, key Key, last HRS) func([]byte) []byte {
 		return func(state []byte) []byte { return ImportRequest(state, chain, key, last, 0) }
 	}
 	exports := func(chain string) func([]byte) []byte {
@@ -36,8 +36,8 @@ func TestChange(t *testing.T) {
 	}{
 		{"empty register", sign(8, 0, Prevote, 'a'), ErrNotImported, ""},
 		{"export of nothing", exports("hub"), nil, ""},
-		{"import", imports("hub", key, Place{7, 0, Precommit}), nil, "7/0/3"},
-		{"the imported place", sign(7, 0, Precommit, 'a'), ErrConflict, "7/0/3"},
+		{"import", imports("hub", key, HRS{7, 0, Precommit}), nil, "7/0/3"},
+		{"the imported HRS", sign(7, 0, Precommit, 'a'), ErrConflict, "7/0/3"},
 		{"below it", sign(7, 0, Prevote, 'a'), ErrPassed, "7/0/3"},
 		{"prevote", sign(8, 0, Prevote, 'a'), nil, "8/0/2"},
 		{"again", sign(8, 0, Prevote, 'a'), nil, "8/0/2"},
@@ -50,17 +50,17 @@ func TestChange(t *testing.T) {
 		{"later height", sign(9, 0, Propose, 'c'), nil, "9/0/1"},
 		{"no longer kept", sign(8, 0, Prevote, 'a'), ErrPassed, "9/0/1"},
 		{"another key", fixed(SignRequest("hub", Key{9}, 1, entry(10, 0, Propose, 'c'))), ErrKey, "9/0/1"},
-		{"import with another key", imports("hub", Key{9}, Place{20, 0, 3}), ErrKey, "9/0/1"},
-		{"repeated import", imports("hub", key, Place{7, 0, Precommit}), nil, "9/0/1"},
+		{"import with another key", imports("hub", Key{9}, HRS{20, 0, 3}), ErrKey, "9/0/1"},
+		{"repeated import", imports("hub", key, HRS{7, 0, Precommit}), nil, "9/0/1"},
 		{"export", exports("hub"), nil, "9/0/1"},
 		{"repeated export", exports("hub"), nil, "9/0/1"},
 		{"after the export", sign(10, 0, Prevote, 'a'), ErrNotImported, "9/0/1"},
 		{"the last entry after the export", sign(9, 0, Propose, 'c'), ErrNotImported, "9/0/1"},
-		{"import of an old file", imports("hub", key, Place{8, 5, Precommit}), ErrOld, "9/0/1"},
-		{"import without a signature in between", imports("hub", key, Place{9, 0, Propose}), nil, "9/0/1"},
+		{"import of an old file", imports("hub", key, HRS{8, 5, Precommit}), ErrOld, "9/0/1"},
+		{"import without a signature in between", imports("hub", key, HRS{9, 0, Propose}), nil, "9/0/1"},
 		{"next", sign(9, 0, Prevote, 'c'), nil, "9/0/2"},
 		{"another chain", fixed(SignRequest("zone", key, 1, entry(1, 0, Prevote, 'a'))), ErrNotImported, "9/0/2"},
-		{"import of a new validator", imports("alpha", Key{4}, Place{}), nil, "9/0/2"},
+		{"import of a new validator", imports("alpha", Key{4}, HRS{}), nil, "9/0/2"},
 		{"its first vote", fixed(SignRequest("alpha", Key{4}, 1, entry(1, 0, Prevote, 'a'))), nil, "9/0/2"},
 		{"malformed", fixed([]byte{1, 2}), ErrMalformed, "9/0/2"},
 	}
@@ -95,21 +95,21 @@ func TestLateImport(t *testing.T) {
 			state = next
 		}
 	}
-	first := ImportRequest(state, "hub", key, Place{7, 0, Precommit}, 0)
+	first := ImportRequest(state, "hub", key, HRS{7, 0, Precommit}, 0)
 	do(first, nil)
 	export := ExportRequest(state, "hub")
 	do(export, nil)
 	do(first, ErrMoved)
 	do(SignRequest("hub", key, 1, entry(8, 0, Prevote, 'a')), ErrNotImported)
-	do(ImportRequest(state, "hub", key, Place{9, 0, Precommit}, 0), nil)
+	do(ImportRequest(state, "hub", key, HRS{9, 0, Precommit}, 0), nil)
 	do(export, ErrMoved)
 	do(SignRequest("hub", key, 1, entry(10, 0, Prevote, 'a')), nil)
 }
 
 // naive remembers every entry of one chain that was ever decided.
 type naive struct {
-	hashes map[Place][32]byte
-	order  []Place
+	hashes map[HRS][32]byte
+	order  []HRS
 	open   bool
 }
 
@@ -117,48 +117,48 @@ func (n *naive) sign(e Entry) bool {
 	if !n.open {
 		return false
 	}
-	if hash, ok := n.hashes[e.Place]; ok {
-		return slices.Contains(n.order[max(0, len(n.order)-kept):], e.Place) && hash == e.Hash
+	if hash, ok := n.hashes[e.HRS]; ok {
+		return slices.Contains(n.order[max(0, len(n.order)-kept):], e.HRS) && hash == e.Hash
 	}
 	for p := range n.hashes {
-		if p.Compare(e.Place) > 0 {
+		if p.Compare(e.HRS) > 0 {
 			return false
 		}
 	}
-	n.hashes[e.Place], n.order = e.Hash, append(n.order, e.Place)
+	n.hashes[e.HRS], n.order = e.Hash, append(n.order, e.HRS)
 	return true
 }
 
 // TestAgainstNaiveModel: whatever is asked for, Change permits what a signer permits that has every signature in a map.
-// In particular no place ever gets two hashes.
+// In particular no HRS ever gets two hashes.
 func TestAgainstNaiveModel(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		chains := []string{"a", "b", "c"}
 		models := map[string]*naive{}
 		for _, c := range chains {
-			models[c] = &naive{hashes: map[Place][32]byte{}}
+			models[c] = &naive{hashes: map[HRS][32]byte{}}
 		}
 		var state []byte
 		for range 400 {
 			id := chains[r.IntN(len(chains))]
 			m := models[id]
-			at := Place{Height: 1}
+			at := HRS{Height: 1}
 			if len(m.order) > 0 {
 				at = m.order[len(m.order)-1]
 			}
-			at = Place{max(0, at.Height+r.Int64N(3)-1), r.Int32N(2), Step(1 + r.IntN(3))}
+			at = HRS{max(0, at.Height+r.Int64N(3)-1), r.Int32N(2), Step(1 + r.IntN(3))}
 			var request []byte
 			var allowed bool
 			switch n := r.IntN(40); {
 			case n == 0 && (len(m.order) == 0 || !m.open && at.Compare(m.order[len(m.order)-1]) > 0):
 				request, allowed = ImportRequest(state, id, key, at, 0), true
-				m.open, m.hashes[at], m.order = true, [32]byte{}, []Place{at}
+				m.open, m.hashes[at], m.order = true, [32]byte{}, []HRS{at}
 			case n == 1 && m.open:
 				request, allowed = ExportRequest(state, id), true
 				m.open, m.order = false, m.order[len(m.order)-1:]
 			default:
-				e := Entry{Place: at, Hash: [32]byte{byte(1 + r.IntN(2))}}
+				e := Entry{HRS: at, Hash: [32]byte{byte(1 + r.IntN(2))}}
 				request, allowed = SignRequest(id, key, 1, e), m.sign(e)
 			}
 			next, err := Change(state, request)
@@ -176,8 +176,8 @@ func TestAgainstNaiveModel(t *testing.T) {
 	}
 }
 
-// TestStateFitsIntoTheRegister: fourteen chains with the longest ids and the largest places have less than the 4 KiB of
-// a register.
+// TestStateFitsIntoTheRegister: fourteen chains with the longest ids and the largest HRS values take less than the
+// 4 KiB of a register.
 func TestStateFitsIntoTheRegister(t *testing.T) {
 	var state []byte
 	change := func(request []byte) error {
@@ -189,7 +189,7 @@ func TestStateFitsIntoTheRegister(t *testing.T) {
 	}
 	for i := range MaxChains {
 		id := strings.Repeat("x", MaxChainID-2) + fmt.Sprintf("%02d", i)
-		err := change(ImportRequest(state, id, key, Place{math.MaxInt64 - 200, math.MaxInt32, 0}, 0))
+		err := change(ImportRequest(state, id, key, HRS{math.MaxInt64 - 200, math.MaxInt32, 0}, 0))
 		for step := Propose; step <= Precommit; step++ {
 			e := entry(math.MaxInt64-200, math.MaxInt32, step, 'a')
 			err = errors.Join(err, change(SignRequest(id, key, 1, e)))
@@ -199,14 +199,14 @@ func TestStateFitsIntoTheRegister(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := change(ImportRequest(state, "y", key, Place{}, 0)); !errors.Is(err, ErrFull) {
+	if err := change(ImportRequest(state, "y", key, HRS{}, 0)); !errors.Is(err, ErrFull) {
 		t.Errorf("one more chain: %v", err)
 	}
 	if len(state) > 4<<10 {
 		t.Errorf("the state has %d bytes", len(state))
 	}
 	state = nil
-	err := change(ImportRequest(state, "cosmoshub-4", key, Place{25_000_000, 0, 3}, 0))
+	err := change(ImportRequest(state, "cosmoshub-4", key, HRS{25_000_000, 0, 3}, 0))
 	for step := Propose; step <= Precommit; step++ {
 		err = errors.Join(err, change(SignRequest("cosmoshub-4", key, 1, entry(25_000_001, 0, step, 'a'))))
 	}
@@ -216,7 +216,7 @@ func TestStateFitsIntoTheRegister(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	state, err := Change(nil, ImportRequest(nil, "hub", key, Place{7, 0, Precommit}, 0))
+	state, err := Change(nil, ImportRequest(nil, "hub", key, HRS{7, 0, Precommit}, 0))
 	if err != nil {
 		f.Fatal(err)
 	}

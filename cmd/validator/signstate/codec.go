@@ -21,7 +21,7 @@ var (
 //	key (8 bytes)
 //	number of imports and exports (uvarint)
 //	claim: height, round, machine (uvarint)
-//	imported place, foreign place: height, round (uvarint), step (1 byte)
+//	imported HRS, foreign HRS: height, round (uvarint), step (1 byte)
 //	time of the import (8 bytes, big-endian)
 //	number of entries (1 byte)
 //	each entry: height, round (uvarint), step (1 byte), hash (32 bytes), time (8 bytes, big-endian)
@@ -52,17 +52,17 @@ func SignRequest(chain string, key Key, by Machine, want Entry) []byte {
 	return request(opSign, Chain{ID: chain, Key: key, Claim: Claim{By: by}, Entries: []Entry{want}})
 }
 
-// ImportRequest opens a chain. last is the last place that the key has signed elsewhere; only later ones are signed
+// ImportRequest opens a chain. last is the last HRS that the key has signed elsewhere; only later ones are signed
 // from now on. state is the present state. The request has no effect after a later import or export, even if it arrives
 // late. For since see Chain.Since.
-func ImportRequest(state []byte, chain string, key Key, last Place, since int64) []byte {
+func ImportRequest(state []byte, chain string, key Key, last HRS, since int64) []byte {
 	return request(opImport, Chain{
 		ID: chain, Key: key, Moves: movesOf(state, chain) | 1, Since: since, Entries: imported(last),
 	})
 }
 
-// lowerRequest is like ImportRequest, but replaces an imported place that is higher (M12).
-func lowerRequest(state []byte, chain string, key Key, last Place, since int64) []byte {
+// lowerRequest is like ImportRequest, but replaces an imported HRS that is higher (M12).
+func lowerRequest(state []byte, chain string, key Key, last HRS, since int64) []byte {
 	return request(opLower, Chain{
 		ID: chain, Key: key, Moves: movesOf(state, chain), Since: since, Entries: imported(last),
 	})
@@ -71,16 +71,16 @@ func lowerRequest(state []byte, chain string, key Key, last Place, since int64) 
 // ExportRequest closes a chain. Nothing is signed any more until the next import. An import that has begun
 // before has no effect afterwards, also if the chain is not open. For state see ImportRequest.
 func ExportRequest(state []byte, chain string) []byte {
-	return request(opExport, Chain{ID: chain, Moves: (movesOf(state, chain) | 1) + 1, Entries: imported(Place{})})
+	return request(opExport, Chain{ID: chain, Moves: (movesOf(state, chain) | 1) + 1, Entries: imported(HRS{})})
 }
 
 // ForgetRequest removes an exported chain from the state. For state see ImportRequest.
 func ForgetRequest(state []byte, chain string) []byte {
-	return request(opForget, Chain{ID: chain, Moves: movesOf(state, chain), Entries: imported(Place{})})
+	return request(opForget, Chain{ID: chain, Moves: movesOf(state, chain), Entries: imported(HRS{})})
 }
 
-// AlarmRequest closes a chain in which Memory.Foreign has found a foreign signature at a place.
-func AlarmRequest(c Chain, at Place) []byte {
+// AlarmRequest closes a chain in which Memory.Foreign has found a foreign signature at an HRS.
+func AlarmRequest(c Chain, at HRS) []byte {
 	return request(opAlarm, Chain{ID: c.ID, Moves: c.Moves, Entries: imported(at)})
 }
 
@@ -89,7 +89,7 @@ func movesOf(state []byte, chain string) uint32 {
 	return s.moves(chain)
 }
 
-func imported(last Place) []Entry { return []Entry{{Place: last}} }
+func imported(last HRS) []Entry { return []Entry{{HRS: last}} }
 
 func request(op operation, c Chain) []byte { return appendChain([]byte{byte(op)}, c) }
 
@@ -141,7 +141,7 @@ func (s State) encode() []byte {
 	return b
 }
 
-func appendPlace(b []byte, p Place) []byte {
+func appendHRS(b []byte, p HRS) []byte {
 	b = binary.AppendUvarint(b, uint64(p.Height))
 	b = binary.AppendUvarint(b, uint64(p.Round))
 	return append(b, byte(p.Step))
@@ -154,15 +154,15 @@ func appendChain(b []byte, c Chain) []byte {
 	b = binary.AppendUvarint(b, uint64(c.Claim.Height))
 	b = binary.AppendUvarint(b, uint64(c.Claim.Round))
 	b = binary.AppendUvarint(b, uint64(c.Claim.By))
-	b = appendPlace(appendPlace(b, c.floor), c.Foreign)
+	b = appendHRS(appendHRS(b, c.floor), c.Foreign)
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Since))
 	b = append(b, byte(len(c.Entries)))
 	for _, e := range c.Entries {
-		b = append(appendPlace(b, e.Place), e.Hash[:]...)
+		b = append(appendHRS(b, e.HRS), e.Hash[:]...)
 		b = binary.BigEndian.AppendUint64(b, uint64(e.Time))
 	}
 	if c.Imported() {
-		b = appendPlace(b, c.earlier)
+		b = appendHRS(b, c.earlier)
 	}
 	return b
 }
@@ -175,8 +175,8 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 	c.Claim.Height = int64(r.uvarint(math.MaxInt64))
 	c.Claim.Round = int32(r.uvarint(math.MaxInt32))
 	c.Claim.By = Machine(r.uvarint(math.MaxUint32))
-	c.floor = r.place()
-	c.Foreign = r.place()
+	c.floor = r.hrs()
+	c.Foreign = r.hrs()
 	c.Since = int64(r.uint64())
 	n := int(r.byte())
 	if c.ID == "" || len(c.ID) > MaxChainID || n < 1 || n > kept {
@@ -186,16 +186,16 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 		if r.bad {
 			break
 		}
-		e := Entry{Place: r.place()}
+		e := Entry{HRS: r.hrs()}
 		copy(e.Hash[:], r.take(len(e.Hash)))
 		e.Time = int64(r.uint64())
-		if len(c.Entries) > 0 && e.Compare(c.Entries[len(c.Entries)-1].Place) >= 0 {
+		if len(c.Entries) > 0 && e.Compare(c.Entries[len(c.Entries)-1].HRS) >= 0 {
 			r.bad = true
 		}
 		c.Entries = append(c.Entries, e)
 	}
 	if c.Imported() {
-		c.earlier = r.place()
+		c.earlier = r.hrs()
 	}
 	if r.bad || c.Imported() && n > 1 {
 		return Chain{}, nil, fmt.Errorf("%w: chain %q", ErrMalformed, c.ID)
@@ -227,8 +227,8 @@ func (r *reader) byte() byte {
 	return 0
 }
 
-func (r *reader) place() Place {
-	p := Place{Height: int64(r.uvarint(math.MaxInt64)), Round: int32(r.uvarint(math.MaxInt32)), Step: Step(r.byte())}
+func (r *reader) hrs() HRS {
+	p := HRS{Height: int64(r.uvarint(math.MaxInt64)), Round: int32(r.uvarint(math.MaxInt32)), Step: Step(r.byte())}
 	if !p.valid() {
 		r.bad = true
 	}

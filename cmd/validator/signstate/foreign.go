@@ -12,19 +12,19 @@ var ErrForeign = errors.New("the chain is closed, because another signer has use
 // remembered is the number of decisions in a Memory: those of about 1,000 heights.
 const remembered = 2048
 
-// decision is an entry, and the place of the entry before it. The cluster has signed nothing between the two.
+// decision is an entry, and the HRS of the entry before it. The cluster has signed nothing between the two.
 type decision struct {
 	Entry
-	after Place
+	after HRS
 }
 
-// Memory has the recent decisions of one chain that one signer has seen. It may lack any of them, and a vote at such a
-// place is never foreign. The zero value is empty. It is safe for concurrent use.
+// Memory has the recent decisions of one chain that one signer has seen. It may lack any of them, and a vote at such
+// an HRS is never foreign. The zero value is empty. It is safe for concurrent use.
 type Memory struct {
 	rules rules
 
 	mu        sync.Mutex
-	moves     uint32     // of the chain that has the decisions; a forgotten chain may use the same places again
+	moves     uint32     // of the chain that has the decisions; a forgotten chain may use the same HRS again
 	decisions []decision // oldest first
 }
 
@@ -41,19 +41,19 @@ func (m *Memory) add(c Chain) {
 		m.decisions = nil
 	}
 	for i, e := range slices.Backward(c.Entries) {
-		d := decision{e, e.Place}
+		d := decision{e, e.HRS}
 		if i+1 < len(c.Entries) {
-			d.after = c.Entries[i+1].Place
+			d.after = c.Entries[i+1].HRS
 		}
-		if _, passed := m.atOrAbove(e.Place); !passed {
+		if _, passed := m.atOrAbove(e.HRS); !passed {
 			m.decisions = append(m.decisions, d)
 		}
 	}
 	m.decisions = m.decisions[max(0, len(m.decisions)-remembered):]
 }
 
-func (m *Memory) atOrAbove(p Place) (decision, bool) {
-	i, _ := slices.BinarySearchFunc(m.decisions, p, func(d decision, p Place) int { return d.Compare(p) })
+func (m *Memory) atOrAbove(p HRS) (decision, bool) {
+	i, _ := slices.BinarySearchFunc(m.decisions, p, func(d decision, p HRS) int { return d.Compare(p) })
 	if i == len(m.decisions) {
 		return decision{}, false
 	}
@@ -64,7 +64,7 @@ func (m *Memory) atOrAbove(p Place) (decision, bool) {
 func (m *Memory) Has(vote Entry) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	d, ok := m.atOrAbove(vote.Place)
+	d, ok := m.atOrAbove(vote.HRS)
 	return ok && d.Entry == vote
 }
 
@@ -75,12 +75,12 @@ func (m *Memory) Foreign(c Chain, vote Entry) bool {
 	defer m.mu.Unlock()
 	m.add(c)
 	beforeImport := vote.Compare(c.floor) <= 0 || vote.Time <= c.Since
-	switch d, ok := m.atOrAbove(vote.Place); {
+	switch d, ok := m.atOrAbove(vote.HRS); {
 	case !c.Open(), beforeImport && !m.rules.anyAge:
 		return false
 	case vote.Compare(c.Newest()) > 0:
 		return true
-	case ok && d.Place == vote.Place:
+	case ok && d.HRS == vote.HRS:
 		return d.Entry != vote // all signers of the cluster use one time (M4)
 	default:
 		return ok && vote.Compare(d.after) > 0
@@ -88,7 +88,7 @@ func (m *Memory) Foreign(c Chain, vote Entry) bool {
 }
 
 // Alarmed reports whether a foreign signature has closed the chain.
-func (c *Chain) Alarmed() bool { return c.Foreign != Place{} }
+func (c *Chain) Alarmed() bool { return c.Foreign != HRS{} }
 
 // alarm closes the chain like an export. It has no effect after a later import, export or alarm (M14).
 func (r rules) alarm(c *Chain, ask Chain) {

@@ -38,7 +38,7 @@ func TestForeign(t *testing.T) {
 		"own":                   {voteAt(101, 'a', 60), false, false},
 		"above the newest":      {voteAt(107, 'a', 60), true, true},
 		"older than the import": {voteAt(107, 'a', 50), false, false},
-		"at the imported place": {voteAt(100, 'a', 60), false, false},
+		"at the imported HRS":   {voteAt(100, 'a', 60), false, false},
 		"another block":         {voteAt(101, 'b', 60), true, false},
 		"another time":          {voteAt(101, 'a', 61), true, false},
 		"still in the register": {voteAt(104, 'a', 61), true, true},
@@ -72,9 +72,9 @@ func falseAlarms(t *testing.T, off rules) (alarms int) {
 			case 1:
 				r.must(r.do(ExportRequest(r.state, "hub")), r.do(ImportRequest(r.state, "hub", key, c.Newest(), now)))
 			case 2:
-				r.must(r.do(AlarmRequest(c, next.Place)), r.do(ImportRequest(r.state, "hub", key, next.Place, now)))
+				r.must(r.do(AlarmRequest(c, next.HRS)), r.do(ImportRequest(r.state, "hub", key, next.HRS, now)))
 			case 3:
-				r.must(r.do(ImportRequest(r.state, "hub", key, next.Place, now)))
+				r.must(r.do(ImportRequest(r.state, "hub", key, next.HRS, now)))
 			case 4, 5:
 				r.must(r.do(ExportRequest(r.state, "hub")))
 				r.must(r.do(ForgetRequest(r.state, "hub")))

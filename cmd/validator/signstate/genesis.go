@@ -22,9 +22,9 @@ type Genesis struct {
 	Time int64
 }
 
-// genesisRequest returns the request for a chain that has no block yet. It never lowers a place (M15).
+// genesisRequest returns the request for a chain that has no block yet. It never lowers an HRS (M15).
 func genesisRequest(i Import, have Chain, state []byte) ([]byte, error) {
-	first := Place{Height: i.Genesis.Height}
+	first := HRS{Height: i.Genesis.Height}
 	switch {
 	case have.Alarmed(): // M14; the vote may be of the chain of this very file
 		return nil, fmt.Errorf("%w at %v. Stop that signer, and import with --from-chain", ErrForeign, have.Foreign)
@@ -33,7 +33,7 @@ func genesisRequest(i Import, have Chain, state []byte) ([]byte, error) {
 			"with --rpc", ErrStarted, i.Asked)
 	case first.Compare(have.Newest()) < 0:
 		return nil, fmt.Errorf("%w: it is at %v. %s", ErrPassedGenesis, have.Newest(), resetAdvice)
-	case have.Open() && !have.Imported(): // a higher place would silence the validator on the present chain
+	case have.Open() && !have.Imported(): // a higher HRS would silence the validator on the present chain
 		return nil, fmt.Errorf("%w: the cluster has signed %v. If that chain has ended, export it first", ErrStarted,
 			have.Newest())
 	case have.Open() && have.Newest() == first:

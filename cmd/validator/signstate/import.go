@@ -29,21 +29,21 @@ type Sight struct {
 	// Fresh is a height whose votes were all made after the import had begun. Its commit and the next one were read.
 	// It is zero if the chain is stalled.
 	Fresh int64
-	// Signature is the newest place with a vote of the validator, or zero if none was found.
-	Signature Place
+	// Signature is the newest HRS with a vote of the validator, or zero if none was found.
+	Signature HRS
 }
 
 // Import is the evidence about the last signature that was made outside of the cluster.
 type Import struct {
 	Chain string
 	Key   Key
-	// File is the place in the state file of the previous signer, or nil if there is none.
-	File *Place
+	// File is the HRS in the state file of the previous signer, or nil if there is none.
+	File *HRS
 	// Sight is nil if no RPC answers. It must include the commits from the height of File on.
 	Sight *Sight
 	// Asked is the greatest height that a node asked for before Sight was taken, or zero.
 	Asked int64
-	// Genesis is nil unless a genesis file takes the place of File. Sight is then nil before the first block.
+	// Genesis is nil unless a genesis file is used instead of File. Sight is then nil before the first block.
 	Genesis *Genesis
 	// Time is the beginning of the import in Unix nanoseconds.
 	Time int64
@@ -93,7 +93,7 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 	if i.File != nil && i.File.Compare(have.Foreign) < 0 {
 		return nil, fmt.Errorf("%w: it has %v, and another signer has voted at %v", ErrOldFile, *i.File, have.Foreign)
 	}
-	last := Later(r.lastPlace(i), have.Foreign)
+	last := Later(r.lastHRS(i), have.Foreign)
 	switch {
 	case last.Compare(have.Newest()) > 0:
 	case have.Imported() && i.Sight != nil && (have.Newest().Height-i.Sight.Height > maxLead || r.anyLower):
@@ -126,9 +126,9 @@ func (i Import) checkReached(before []byte) error {
 	return nil
 }
 
-// passedBy reports whether a cluster that has signed a place needs no import: it has gone on from the file, or, without
+// passedBy reports whether a cluster that has signed an HRS needs no import: it has gone on from the file, or, without
 // a file, it has signed during the import.
-func (i Import) passedBy(signed Place) bool {
+func (i Import) passedBy(signed HRS) bool {
 	if i.File != nil {
 		return i.File.Compare(signed) <= 0
 	}
@@ -168,9 +168,9 @@ func (i Import) check(have Chain, elsewhere bool) error {
 	return checkDistance(i.File.Height, s.Height)
 }
 
-// lastPlace returns the place above which the cluster may sign. A vote may exist that neither the file nor the chain
+// lastHRS returns the HRS above which the cluster may sign. A vote may exist that neither the file nor the chain
 // has, so it excludes every height that has a block (M11).
-func (r rules) lastPlace(i Import) (last Place) {
+func (r rules) lastHRS(i Import) (last HRS) {
 	if i.File != nil {
 		last = *i.File
 	}
@@ -178,10 +178,10 @@ func (r rules) lastPlace(i Import) (last Place) {
 	case r.blind:
 		return last
 	case s == nil:
-		return Later(last, Place{Height: i.Asked})
+		return Later(last, HRS{Height: i.Asked})
 	case i.File == nil && s.Fresh == 0: // the RPC does not show who has made a proposal
-		return Later(s.Signature, Place{s.Height, s.Round, Propose})
+		return Later(s.Signature, HRS{s.Height, s.Round, Propose})
 	default:
-		return Later(last, Place{Height: s.Height})
+		return Later(last, HRS{Height: s.Height})
 	}
 }

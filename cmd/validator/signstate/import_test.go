@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func precommit(height int64) *Place { return &Place{height, 0, Precommit} }
+func precommit(height int64) *HRS { return &HRS{height, 0, Precommit} }
 
 // running is the sight of a chain at height 110, on which the validator has voted last at a height.
 func running(voted int64) *Sight {
@@ -35,7 +35,7 @@ func (r *register) must(errs ...error) {
 	}
 }
 
-// imports returns the newest place after an import, or "unchanged".
+// imports returns the newest HRS after an import, or "unchanged".
 func (r *register) imports(i Import) (string, error) {
 	r.t.Helper()
 	i.Chain = "hub"
@@ -79,7 +79,7 @@ func TestImport(t *testing.T) {
 	}
 	forgotten := func(r *register) { r.must(r.do(ForgetRequest(r.state, "hub"))) }
 	from := func(height int64) Import { return Import{Genesis: &Genesis{Height: height}} }
-	halted := &Sight{Height: 110, Round: 2, Signature: Place{110, 1, Precommit}}
+	halted := &Sight{Height: 110, Round: 2, Signature: HRS{110, 1, Precommit}}
 	for _, x := range []struct {
 		name   string
 		before func(*register)
@@ -89,9 +89,9 @@ func TestImport(t *testing.T) {
 	}{
 		{"the newest file", empty, Import{File: precommit(104), Sight: running(104)}, "110/0/0", nil},
 		{"one block older", empty, Import{File: precommit(103), Sight: running(104)}, "", ErrOldFile},
-		{"one step older", empty, Import{File: &Place{104, 0, Prevote}, Sight: running(104)}, "", ErrOldFile},
-		{"of a fresh node", empty, Import{File: &Place{}, Sight: running(104)}, "", ErrOldFile},
-		{"of a new validator", empty, Import{File: &Place{}, Sight: &Sight{Height: 110, Fresh: 107}}, "110/0/0", nil},
+		{"one step older", empty, Import{File: &HRS{104, 0, Prevote}, Sight: running(104)}, "", ErrOldFile},
+		{"of a fresh node", empty, Import{File: &HRS{}, Sight: running(104)}, "", ErrOldFile},
+		{"of a new validator", empty, Import{File: &HRS{}, Sight: &Sight{Height: 110, Fresh: 107}}, "110/0/0", nil},
 		{"beyond the sight", empty, Import{File: precommit(5), Sight: &Sight{Height: 1006}}, "", ErrImportDistance},
 		{"the old node runs", empty, Import{File: precommit(104), Sight: running(107)}, "", ErrOtherSigner},
 		{"it runs, no file", empty, Import{Sight: running(108)}, "", ErrOtherSigner},
@@ -102,8 +102,8 @@ func TestImport(t *testing.T) {
 		{"no RPC", empty, Import{File: precommit(104)}, "104/0/3", nil},
 		{"no RPC, a node asks", empty, Import{File: precommit(104), Asked: 200}, "200/0/0", nil},
 		{"no RPC, a typo", empty, Import{File: precommit(2000), Asked: 200}, "", ErrImportDistance},
-		{"halted", empty, Import{File: &Place{110, 2, Prevote}, Sight: halted}, "110/2/2", nil},
-		{"halted, an old file", empty, Import{File: &Place{110, 1, Prevote}, Sight: halted}, "", ErrOldFile},
+		{"halted", empty, Import{File: &HRS{110, 2, Prevote}, Sight: halted}, "110/2/2", nil},
+		{"halted, an old file", empty, Import{File: &HRS{110, 1, Prevote}, Sight: halted}, "", ErrOldFile},
 		{"halted, no file", empty, Import{Sight: halted}, "110/2/1", nil},
 		{"repeated", signed, Import{File: precommit(100), Sight: running(103)}, "unchanged", nil},
 		{"another signer beside", signed, Import{File: precommit(100), Sight: running(109)}, "", ErrOtherSigner},
@@ -113,14 +113,14 @@ func TestImport(t *testing.T) {
 		{"never below the export", exported, Import{Sight: &Sight{Height: 103}}, "104/0/2", nil},
 		{"stuck below the export", exported, Import{Sight: &Sight{Height: 102}}, "", ErrSightBehind},
 		{"stuck below a true import", at(120), Import{Sight: halted}, "", ErrSightBehind},
-		{"a typo, halted", typo, Import{File: &Place{110, 2, Prevote}, Sight: halted}, "110/2/2", nil},
+		{"a typo, halted", typo, Import{File: &HRS{110, 2, Prevote}, Sight: halted}, "110/2/2", nil},
 		{"a stored typo", typo, Import{File: precommit(104), Sight: running(104)}, "110/0/0", nil},
 		{"not below the chain", typo, Import{File: precommit(104), Sight: running(105)}, "", ErrOldFile},
 		{"not below a signature", typo, Import{Sight: &Sight{Height: 103, Fresh: 100}}, "", ErrOld},
 		{"not without the chain", typo, Import{File: precommit(104)}, "", ErrNoEvidence},
-		{"no RPC, a fresh node", empty, Import{File: &Place{}}, "", ErrNoEvidence},
+		{"no RPC, a fresh node", empty, Import{File: &HRS{}}, "", ErrNoEvidence},
 		{"the chain was reset", signed, Import{Sight: &Sight{Height: 9, Fresh: 6}}, "", ErrSightBehind},
-		{"it was reset, no RPC", signed, Import{File: &Place{}, Asked: 9}, "", ErrSightBehind},
+		{"it was reset, no RPC", signed, Import{File: &HRS{}, Asked: 9}, "", ErrSightBehind},
 		{"a genesis", empty, Import{Genesis: &Genesis{Height: 5000}}, "5000/0/0", nil},
 		{"it has started", empty, Import{Genesis: &Genesis{Height: 1}, Sight: running(104)}, "110/0/0", nil},
 		{"it still votes", signed, from(900), "", ErrStarted},
@@ -133,7 +133,7 @@ func TestImport(t *testing.T) {
 		{"it goes on higher", exported, from(5000), "5000/0/0", nil},
 		{"its height was signed", exported, from(104), "", ErrPassedGenesis},
 		{"a testnet begins again", both(exported, forgotten), from(1), "1/0/0", nil},
-		{"a place that may be true", at(111), Import{Sight: running(104)}, "unchanged", nil},
+		{"an HRS that may be true", at(111), Import{Sight: running(104)}, "unchanged", nil},
 	} {
 		r := &register{t: t}
 		x.before(r)
@@ -202,13 +202,13 @@ func voteAfterSecondImport(t *testing.T, off rules) error {
 	return r.vote("a", 110, 0)
 }
 
-func TestTruePlaceIsNotLowered(t *testing.T) {
+func TestTrueHRSIsNotLowered(t *testing.T) {
 	if err := voteAfterSecondImport(t, rules{}); !errors.Is(err, ErrPassed) {
 		t.Error(err)
 	}
 }
 
-func TestTruePlaceIsNotLowered_Mutation(t *testing.T) {
+func TestTrueHRSIsNotLowered_Mutation(t *testing.T) {
 	if err := voteAfterSecondImport(t, rules{anyLower: true}); err != nil {
 		t.Errorf("without M12 the vote is refused as well: %v", err)
 	}
@@ -241,7 +241,7 @@ func TestForget(t *testing.T) {
 	first := ImportRequest(nil, "hub", key, *precommit(100), 0)
 	r.must(r.do(first))
 	for i := range MaxChains - 1 {
-		r.must(r.do(ImportRequest(r.state, fmt.Sprint(i), key, Place{}, 0)))
+		r.must(r.do(ImportRequest(r.state, fmt.Sprint(i), key, HRS{}, 0)))
 	}
 	if err := r.do(ForgetRequest(r.state, "hub")); !errors.Is(err, ErrOpen) {
 		t.Fatalf("an open chain: %v", err)
@@ -258,7 +258,7 @@ func TestForget(t *testing.T) {
 		t.Errorf("a late request to forget: %v", err)
 	}
 	r.must(r.do(ForgetRequest(r.state, "hub")))
-	r.must(r.do(ImportRequest(r.state, "the next one", key, Place{}, 0)))
+	r.must(r.do(ImportRequest(r.state, "the next one", key, HRS{}, 0)))
 }
 
 func TestNewerState(t *testing.T) {

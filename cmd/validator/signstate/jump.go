@@ -8,9 +8,9 @@ import (
 )
 
 var (
-	// ErrJump is returned for a place that is too far above the newest one to be signed on the word of one node (M9).
-	ErrJump = errors.New("the place is far above the last signature")
-	// ErrImportDistance is returned when an imported place is far from the height that a node asks for (M10).
+	// ErrJump is returned for an HRS that is too far above the newest one to be signed on the word of one node (M9).
+	ErrJump = errors.New("the height/round/step is far above the last signature")
+	// ErrImportDistance is returned when an imported HRS is far from the height that a node asks for (M10).
 	ErrImportDistance = errors.New("the imported state does not fit the height of the chain")
 )
 
@@ -50,7 +50,7 @@ type Claim struct {
 }
 
 // skips reports whether to is more than maxStep heights or rounds above from.
-func skips(from, to Place) bool {
+func skips(from, to HRS) bool {
 	if to.Height == from.Height {
 		return to.Round-from.Round > maxStep
 	}
@@ -72,20 +72,20 @@ func checkDistance(last, now int64) error {
 }
 
 // mayAdvance reports whether want, which is above the newest entry, may become an entry. Every entry ends the signing
-// of all places below it, so a jump needs the nodes of two machines. For the first of them mayAdvance records a claim.
-func (r rules) mayAdvance(c *Chain, want Place, by Machine) (bool, error) {
+// of every HRS below it, so a jump needs the nodes of two machines. For the first of them mayAdvance records a claim.
+func (r rules) mayAdvance(c *Chain, want HRS, by Machine) (bool, error) {
 	newest := c.Entries[0]
 	if c.Imported() && !r.anyImport {
 		if err := checkDistance(newest.Height, want.Height); err != nil {
 			return false, err
 		}
 	}
-	claimed := Place{Height: c.Claim.Height, Round: c.Claim.Round}
+	claimed := HRS{Height: c.Claim.Height, Round: c.Claim.Round}
 	switch {
-	case !skips(newest.Place, want) || r.anyJump:
+	case !skips(newest.HRS, want) || r.anyJump:
 		return true, nil
 	case want.Height-newest.Height > maxJump:
-		return false, fmt.Errorf("%w: no chain gets from %v to %v", ErrJump, newest.Place, want)
+		return false, fmt.Errorf("%w: no chain gets from %v to %v", ErrJump, newest.HRS, want)
 	case c.Claim.By != 0 && c.Claim.By != by && !skips(claimed, want) && !skips(want, claimed):
 		return true, nil
 	}
@@ -93,9 +93,9 @@ func (r rules) mayAdvance(c *Chain, want Place, by Machine) (bool, error) {
 	return false, nil
 }
 
-// Decided returns the entry at a place, from the state after a SignRequest for it. It returns ErrJump if the request
+// Decided returns the entry at an HRS, from the state after a SignRequest for it. It returns ErrJump if the request
 // has only left a claim.
-func Decided(state []byte, chain string, p Place) (Entry, error) {
+func Decided(state []byte, chain string, p HRS) (Entry, error) {
 	c, _ := Find(state, chain)
 	if e, ok := c.Find(p); ok {
 		return e, nil

@@ -16,7 +16,7 @@ type register struct {
 
 func importedAt(t *testing.T, r rules, height int64) *register {
 	t.Helper()
-	state, err := Change(nil, ImportRequest(nil, "hub", key, Place{height, 0, Precommit}, 0))
+	state, err := Change(nil, ImportRequest(nil, "hub", key, HRS{height, 0, Precommit}, 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func (r *register) vote(machine string, height int64, round int32) error {
 		r.t.Fatalf("the repeated request changes the state: %v", err)
 	}
 	r.state = next
-	_, err = Decided(next, "hub", want.Place)
+	_, err = Decided(next, "hub", want.HRS)
 	return err
 }
 
@@ -87,7 +87,7 @@ func TestOldImportSignsNothing(t *testing.T) {
 	if !errors.Is(err, ErrImportDistance) {
 		t.Fatal(err)
 	}
-	r.state, err = Change(r.state, ImportRequest(r.state, "hub", key, Place{5000, 0, Precommit}, 0))
+	r.state, err = Change(r.state, ImportRequest(r.state, "hub", key, HRS{5000, 0, Precommit}, 0))
 	if err := errors.Join(err, r.vote("a", 5001, 0)); err != nil {
 		t.Errorf("after an import of the newest state: %v", err)
 	}
@@ -98,7 +98,7 @@ func TestImportOfTheExportedState(t *testing.T) {
 	r := importedAt(t, rules{}, 100)
 	voted := r.vote("a", 101, 0)
 	closed, exported := Change(r.state, ExportRequest(r.state, "hub"))
-	open, imported := Change(closed, ImportRequest(closed, "hub", key, Place{101, 0, Prevote}, 0))
+	open, imported := Change(closed, ImportRequest(closed, "hub", key, HRS{101, 0, Prevote}, 0))
 	if err := errors.Join(voted, exported, imported); err != nil {
 		t.Fatal(err)
 	}

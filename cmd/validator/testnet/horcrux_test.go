@@ -68,7 +68,7 @@ func (s *site) startHorcrux(t *testing.T) {
 }
 
 // TestHorcrux moves a validator from real horcrux signers here and on to new ones, with the files as they are. Each
-// signer must refuse another block at the last place of the signer before, and sign the next place.
+// signer must refuse another block at the last HRS of the signer before, and sign the next HRS.
 func TestHorcrux(t *testing.T) {
 	if !*withHorcrux && os.Getenv("HORCRUX") == "" {
 		t.Skip("only with -horcrux, or with the path of the program in HORCRUX")

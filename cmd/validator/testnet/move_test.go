@@ -198,7 +198,7 @@ func (n *testnet) restoreTwo(t *testing.T) {
 	}
 }
 
-// loseAllDirs: a cluster without memory signs nothing until an import has found its place on the chain.
+// loseAllDirs: a cluster without memory signs nothing until an import has found its HRS on the chain.
 func (n *testnet) loseAllDirs(t *testing.T) {
 	t.Helper()
 	for _, m := range n.machines {
@@ -221,7 +221,7 @@ func (n *testnet) loseAllDirs(t *testing.T) {
 	n.signs(t, "after the loss of all directories and an import")
 }
 
-func readState(t *testing.T, path string) place {
+func readState(t *testing.T, path string) hrs {
 	t.Helper()
 	var s struct {
 		Height      int64 `json:"height,string"`
@@ -234,7 +234,7 @@ func readState(t *testing.T, path string) place {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return place{s.Height, s.Round, s.Step}
+	return hrs{s.Height, s.Round, s.Step}
 }
 
 // caughtUp waits until the node of a machine takes part in consensus.

@@ -18,7 +18,7 @@ import (
 )
 
 // addLateSentry gives a machine a second node on another machine. That node asks again and again for precommits for a
-// false block at all heights that have a block, like one that catches up. Any place that an import leaves open gets
+// false block at all heights that have a block, like one that catches up. Any HRS that an import leaves open gets
 // a second signature.
 func (n *testnet) addLateSentry(t *testing.T, m *machine) (start func()) {
 	t.Helper()
@@ -48,8 +48,8 @@ func (n *testnet) judgeWithChain() error {
 	for h := int64(1); h < height(n.ip(0)); h++ {
 		committed, round := commitAt(n.ip(0), h, n.address)
 		for _, s := range all {
-			if committed != nil && s.place == (place{h, round, 3}) && s.bytes != string(committed) {
-				errs = append(errs, fmt.Errorf("%w at %v, by %s and in the block", errTwoMessages, s.place, s.machine))
+			if committed != nil && s.hrs == (hrs{h, round, 3}) && s.bytes != string(committed) {
+				errs = append(errs, fmt.Errorf("%w at %v, by %s and in the block", errTwoMessages, s.hrs, s.machine))
 			}
 		}
 	}

@@ -172,14 +172,14 @@ func voteAt(kind cmtproto.SignedMsgType, height int64, block byte) cmtproto.Vote
 func measure(t *testing.T, signers []signVote) [][]time.Duration {
 	t.Helper()
 	all := make([][]time.Duration, len(signers))
-	places := make([]int, len(signers))
+	steps := make([]int, len(signers))
 	for turn := range warmUp + *votes {
 		for i, sign := range signers {
 			until(t, "a signature", func() bool {
 				<-time.After(voteInterval)
-				places[i]++
-				place := 1 + places[i]
-				took, err := sign(voteAt(cmtproto.PrevoteType+cmtproto.SignedMsgType(place%2), int64(place/2), 1))
+				steps[i]++
+				step := 1 + steps[i]
+				took, err := sign(voteAt(cmtproto.PrevoteType+cmtproto.SignedMsgType(step%2), int64(step/2), 1))
 				switch {
 				case turn >= warmUp && err != nil:
 					t.Logf("signer %d has missed a vote: %v", i, err)

@@ -101,7 +101,7 @@ func newTestnet(t *testing.T, app, signer string, env ...string) *testnet {
 	}
 	n.address = key.Address
 	n.witness = &witness{
-		chain: n.chain(t), key: key.PubKey, extensions: map[place]map[string]bool{},
+		chain: n.chain(t), key: key.PubKey, extensions: map[hrs]map[string]bool{},
 		refusals: map[string]int{},
 	}
 	for i, id := range []string{"a", "b", "c"} {
@@ -329,7 +329,7 @@ func (n *testnet) latencies(t *testing.T) {
 }
 
 // judge fails the test if two signatures differ, if a signature came from elsewhere, or if a block has evidence.
-func (n *testnet) judge(t *testing.T, exported place) {
+func (n *testnet) judge(t *testing.T, exported hrs) {
 	t.Helper()
 	all := n.witness.all()
 	if err := judge(all); err != nil {
@@ -341,11 +341,11 @@ func (n *testnet) judge(t *testing.T, exported place) {
 	seen, machines, first := map[string]bool{}, map[string]bool{}, exported
 	for _, s := range all {
 		seen[s.bytes], machines[s.machine] = true, true
-		if slices.Compare(s.place[:], first[:]) < 0 {
-			first = s.place
+		if slices.Compare(s.hrs[:], first[:]) < 0 {
+			first = s.hrs
 		}
-		if slices.Compare(s.place[:], exported[:]) > 0 {
-			t.Errorf("%s has signed %v, after the export at %v", s.machine, s.place, exported)
+		if slices.Compare(s.hrs[:], exported[:]) > 0 {
+			t.Errorf("%s has signed %v, after the export at %v", s.machine, s.hrs, exported)
 		}
 	}
 	if len(machines) != 3 {

@@ -72,13 +72,13 @@ func field(message []byte, path ...protowire.Number) []byte {
 }
 
 // oldVotes returns the votes of the old node from its write-ahead log, also those that no other node has accepted.
-func (n *testnet) oldVotes(t *testing.T) map[place]string {
+func (n *testnet) oldVotes(t *testing.T) map[hrs]string {
 	t.Helper()
 	log, err := os.ReadFile(filepath.Join(n.home(validators-1), "data", "cs.wal", "wal"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	votes := map[place]string{}
+	votes := map[hrs]string{}
 	const header = 8 // checksum and length
 	for len(log) >= header {
 		end := header + int(binary.BigEndian.Uint32(log[4:]))
@@ -90,7 +90,7 @@ func (n *testnet) oldVotes(t *testing.T) map[place]string {
 		log = log[end:]
 		if v := new(cmtproto.Vote); peer == nil && vote != nil && v.Unmarshal(vote) == nil {
 			v.Timestamp = time.Time{}
-			votes[place{v.Height, int64(v.Round), int64(v.Type) + 1}] = string(types.VoteSignBytes(n.witness.chain, v))
+			votes[hrs{v.Height, int64(v.Round), int64(v.Type) + 1}] = string(types.VoteSignBytes(n.witness.chain, v))
 		}
 	}
 	return votes
@@ -100,7 +100,7 @@ func (n *testnet) oldVotes(t *testing.T) map[place]string {
 // in time, which is a matter of chance.
 func (n *testnet) closes(t *testing.T, machines ...*machine) {
 	t.Helper()
-	var foreign, last place
+	var foreign, last hrs
 	for _, m := range machines {
 		_, err := fmt.Sscanf(m.reports(t, "foreign_signature", ""),
 			"chain "+n.witness.chain+": another signer has used the key at %d/%d/%d", &foreign[0], &foreign[1],
@@ -112,13 +112,13 @@ func (n *testnet) closes(t *testing.T, machines ...*machine) {
 	closed := machines[0].status().Chains[0].Height
 	until(t, "the nodes go on", func() bool { return height(machines[0].ip) > max(closed, foreign[0])+1 })
 	n.alone.end(syscall.SIGKILL)
-	old, conflicts := n.oldVotes(t), map[place]bool{}
+	old, conflicts := n.oldVotes(t), map[hrs]bool{}
 	for _, s := range n.witness.all() {
-		if slices.Compare(s.place[:], last[:]) > 0 {
-			last = s.place
+		if slices.Compare(s.hrs[:], last[:]) > 0 {
+			last = s.hrs
 		}
-		if message, ok := old[s.place]; ok && message != s.message {
-			conflicts[s.place] = true
+		if message, ok := old[s.hrs]; ok && message != s.message {
+			conflicts[s.hrs] = true
 		}
 	}
 	t.Logf("closed by the vote at %v; the cluster's last signature is at %v; %d conflicting votes", foreign, last,
@@ -161,7 +161,7 @@ func (n *testnet) signWithOneNode(t *testing.T) {
 	t.Helper()
 	next := height(n.ip(0)) + 3
 	for _, s := range n.witness.all() { // that node may be behind
-		next = max(next, s.place[0]+1)
+		next = max(next, s.hrs[0]+1)
 	}
 	writeJSON(t, n.oldState(), map[string]any{"height": fmt.Sprint(next), "round": 0, "step": 0})
 	n.alone.start(t)
@@ -194,8 +194,8 @@ func TestReturnFromOneNode(t *testing.T) {
 		t.Fatal("the log of the one node has no vote")
 	}
 	for _, s := range n.witness.all() {
-		if old[s.place] != "" {
-			t.Errorf("both have voted at %v", s.place)
+		if old[s.hrs] != "" {
+			t.Errorf("both have voted at %v", s.hrs)
 		}
 	}
 }

@@ -21,13 +21,13 @@ import (
 	"github.com/cometbft/cometbft/types"
 )
 
-// place is height, round and step, where 1 is a proposal, 2 a prevote and 3 a precommit.
-type place [3]int64
+// hrs is a height, round and step, where 1 is a proposal, 2 a prevote and 3 a precommit.
+type hrs [3]int64
 
 // signature is one that has left a signer.
 type signature struct {
 	machine string
-	place   place
+	hrs     hrs
 	message string // what was signed, without the time of a vote
 	bytes   string
 }
@@ -86,7 +86,7 @@ type witness struct {
 
 	mu         sync.Mutex
 	signatures []signature
-	extensions map[place]map[string]bool
+	extensions map[hrs]map[string]bool
 	refusals   map[string]int // by machine
 	problems   []string
 }
@@ -149,7 +149,7 @@ func (w *witness) record(machine string, request, answer *privval.Message) {
 }
 
 func (w *witness) vote(machine string, asked, v *cmtproto.Vote) error {
-	at := place{v.Height, int64(v.Round), 2}
+	at := hrs{v.Height, int64(v.Round), 2}
 	if v.Type == cmtproto.PrecommitType {
 		at[2] = 3
 	}
@@ -178,7 +178,7 @@ func (w *witness) vote(machine string, asked, v *cmtproto.Vote) error {
 }
 
 func (w *witness) proposal(machine string, asked, p *cmtproto.Proposal) error {
-	at := place{p.Height, int64(p.Round), 1}
+	at := hrs{p.Height, int64(p.Round), 1}
 	message := types.ProposalSignBytes(w.chain, asked)
 	if !w.key.VerifySignature(message, p.Signature) {
 		return fmt.Errorf("the signature of the proposal at %v does not fit the request", at)
@@ -204,19 +204,19 @@ var (
 	errTwoSignatures = errors.New("two signatures of one message")
 )
 
-// judge returns an error for each place with more than one message or signature.
+// judge returns an error for each HRS with more than one message or signature.
 func judge(all []signature) error {
 	var errs []error
-	first := map[place]signature{}
+	first := map[hrs]signature{}
 	for _, s := range all {
-		have, ok := first[s.place]
+		have, ok := first[s.hrs]
 		switch {
 		case !ok:
-			first[s.place] = s
+			first[s.hrs] = s
 		case have.message != s.message:
-			errs = append(errs, fmt.Errorf("%w at %v, by %s and %s", errTwoMessages, s.place, have.machine, s.machine))
+			errs = append(errs, fmt.Errorf("%w at %v, by %s and %s", errTwoMessages, s.hrs, have.machine, s.machine))
 		case have.bytes != s.bytes:
-			errs = append(errs, fmt.Errorf("%w at %v, by %s and %s", errTwoSignatures, s.place, have.machine,
+			errs = append(errs, fmt.Errorf("%w at %v, by %s and %s", errTwoSignatures, s.hrs, have.machine,
 				s.machine))
 		}
 	}

@@ -100,4 +100,4 @@ tests:
           - exp_labels: {job: validator, severity: critical}
             exp_annotations:
               summary: "Another signer has used the key of validator"
-              description: "Stop it and delete its key. `baton-validator status` has the place."
+              description: "Stop it and delete its key. `baton-validator status` shows the height of its vote."

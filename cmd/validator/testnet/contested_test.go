@@ -17,17 +17,17 @@ import (
 )
 
 // contester stands in for the nodes of all machines. They disagree: each asks for a vote for a random block, at the
-// same place.
+// same HRS.
 type contester struct {
 	chain string
-	place atomic.Int64 // two for each height: prevote and precommit
+	hrs   atomic.Int64 // two for each height: prevote and precommit
 }
 
 // ask is the node of one machine, for as long as the connection to its signer lasts.
 func (c *contester) ask(_ context.Context, link net.Conn) {
 	s, err := newRemoteSigner(link)
 	for err == nil || errors.Is(err, errNotSigned) {
-		p, hash := c.place.Load(), slices.Repeat([]byte{byte(1 + rand.IntN(3))}, 32)
+		p, hash := c.hrs.Load(), slices.Repeat([]byte{byte(1 + rand.IntN(3))}, 32)
 		_, err = s.vote(c.chain, cmtproto.Vote{
 			Type: cmtproto.PrevoteType + cmtproto.SignedMsgType(p%2), Height: 1 + p/2, Timestamp: time.Now(),
 			BlockID: cmtproto.BlockID{Hash: hash, PartSetHeader: cmtproto.PartSetHeader{Total: 1, Hash: hash}},
@@ -36,9 +36,9 @@ func (c *contester) ask(_ context.Context, link net.Conn) {
 	}
 }
 
-// contest asks for different votes at every place, and returns a function that waits until the next places have a
+// contest asks for different votes at every HRS, and returns a function that waits until the next HRS values have a
 // signature.
-func contest(t *testing.T, n *testnet) (signed func(places int64)) {
+func contest(t *testing.T, n *testnet) (signed func(count int64)) {
 	t.Helper()
 	c := &contester{chain: n.witness.chain}
 	for _, m := range n.machines {
@@ -47,21 +47,21 @@ func contest(t *testing.T, n *testnet) (signed func(places int64)) {
 	}
 	n.roles(t)
 	n.importNew(t)
-	return func(places int64) {
+	return func(count int64) {
 		t.Helper()
-		for end := c.place.Load() + places; c.place.Load() < end; c.place.Add(1) {
-			p := c.place.Load()
-			at := place{1 + p/2, 0, 2 + p%2}
-			until(t, "a signature at the next place", func() bool {
-				return slices.ContainsFunc(n.witness.all(), func(s signature) bool { return s.place == at })
+		for end := c.hrs.Load() + count; c.hrs.Load() < end; c.hrs.Add(1) {
+			p := c.hrs.Load()
+			at := hrs{1 + p/2, 0, 2 + p%2}
+			until(t, "a signature at the next HRS", func() bool {
+				return slices.ContainsFunc(n.witness.all(), func(s signature) bool { return s.hrs == at })
 			})
 		}
 	}
 }
 
-// TestContestedPlaces: at every place the three machines are asked for different votes, while signers are killed,
-// stopped and cut off. Only one vote may leave at each place.
-func TestContestedPlaces(t *testing.T) {
+// TestContestedHRS: at every HRS the three machines are asked for different votes, while signers are killed,
+// stopped and cut off. Only one vote may leave at each HRS.
+func TestContestedHRS(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "kvstore", build(t, signer))
 	signed := contest(t, n)
@@ -99,7 +99,7 @@ func TestContestedPlaces(t *testing.T) {
 	}
 	t.Logf("%d signatures, %d refused requests", len(all), refused)
 	if refused == 0 {
-		t.Error("no place was contested")
+		t.Error("no HRS was contested")
 	}
 }
 
@@ -124,8 +124,8 @@ func TestJudge_Mutation(t *testing.T) {
 	t.Log(judge(n.witness.all()))
 }
 
-// TestContestedPlaces_Mutation: without M1 the machines sign different votes at once.
-func TestContestedPlaces_Mutation(t *testing.T) {
+// TestContestedHRS_Mutation: without M1 the machines sign different votes at once.
+func TestContestedHRS_Mutation(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "kvstore", build(t, faultySigner), "BATON_VALIDATOR_FAULT=M1")
 	contest(t, n)(10)

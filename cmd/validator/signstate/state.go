@@ -17,34 +17,34 @@ const (
 	Precommit Step = 3
 )
 
-// Place is where a signature belongs in the consensus of a chain.
-type Place struct {
+// HRS is a height, round and step. It identifies the point in a chain's consensus to which a signature belongs.
+type HRS struct {
 	Height int64
 	Round  int32
 	Step   Step
 }
 
 // Compare returns -1, 0 or 1 if p is below, equal to or above o.
-func (p Place) Compare(o Place) int {
+func (p HRS) Compare(o HRS) int {
 	return cmp.Or(cmp.Compare(p.Height, o.Height), cmp.Compare(p.Round, o.Round), cmp.Compare(p.Step, o.Step))
 }
 
-// Later returns the later one of two places.
-func Later(a, b Place) Place {
+// Later returns the later of a and b.
+func Later(a, b HRS) HRS {
 	if a.Compare(b) < 0 {
 		return b
 	}
 	return a
 }
 
-// String returns the place as height/round/step.
-func (p Place) String() string { return fmt.Sprintf("%d/%d/%d", p.Height, p.Round, p.Step) }
+// String returns the HRS as height/round/step.
+func (p HRS) String() string { return fmt.Sprintf("%d/%d/%d", p.Height, p.Round, p.Step) }
 
-func (p Place) valid() bool { return p.Height >= 0 && p.Round >= 0 && p.Step <= Precommit }
+func (p HRS) valid() bool { return p.Height >= 0 && p.Round >= 0 && p.Step <= Precommit }
 
-// Entry is the message that is signed at a place.
+// Entry is the message that is signed at an HRS.
 type Entry struct {
-	Place
+	HRS
 	// Hash identifies the message. The hash of a vote leaves out its time. An imported entry has none.
 	Hash [32]byte
 	// Time is the time of a vote in Unix nanoseconds. All signers use the time of the entry, so their signatures are
@@ -63,30 +63,30 @@ type Chain struct {
 	Claim Claim
 	// Entries are the newest entries, newest first. There is always one.
 	Entries []Entry
-	// earlier is the last place that was signed here before the import. It is zero unless the chain is Imported.
-	earlier Place
-	// floor is the imported place. Other signers may have signed up to it.
-	floor Place
+	// earlier is the last HRS that was signed here before the import. It is zero unless the chain is Imported.
+	earlier HRS
+	// floor is the imported HRS. Other signers may have signed up to it.
+	floor HRS
 	// Since is the time of the import in Unix nanoseconds. An older vote may belong to an earlier chain with the same
 	// id.
 	Since int64
-	// Foreign is the place of the signature that has closed the chain (M13), or zero.
-	Foreign Place
+	// Foreign is the HRS of the signature that has closed the chain (M13), or zero.
+	Foreign HRS
 }
 
 // Imported reports whether the newest entry is an import, so that nothing was signed here since.
 func (c *Chain) Imported() bool { return len(c.Entries) > 0 && c.Entries[0].Hash == [32]byte{} }
 
-// Newest returns the place of the newest entry, or zero for the zero Chain. Nothing new is signed at or below it.
-func (c *Chain) Newest() Place {
+// Newest returns the HRS of the newest entry, or zero for the zero Chain. Nothing new is signed at or below it.
+func (c *Chain) Newest() HRS {
 	if len(c.Entries) == 0 {
-		return Place{}
+		return HRS{}
 	}
-	return c.Entries[0].Place
+	return c.Entries[0].HRS
 }
 
-// LastSigned returns the last place that this cluster has signed, or zero.
-func (c *Chain) LastSigned() Place {
+// LastSigned returns the last HRS that this cluster has signed, or zero.
+func (c *Chain) LastSigned() HRS {
 	if c.Imported() {
 		return c.earlier
 	}
