@@ -1,7 +1,6 @@
 package driver
 
 import (
-	"log/slog"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -25,22 +24,16 @@ func (c *handClock) instant() core.Instant {
 
 func (c *handClock) add(d time.Duration) { c.now.Add(int64(d)) }
 
-// TestHeartbeatIsRepeated: the thread repeats a heartbeat when the loop is late, as long as the loop has run recently
-// and the node leads.
+// TestHeartbeatIsRepeated: a heartbeat is repeated when the loop is late, as long as the loop has run recently and the
+// node leads.
 func TestHeartbeatIsRepeated(t *testing.T) {
 	const after, maxLag = 10 * time.Millisecond, 45 * time.Millisecond
-	w, err := newThreadWaiter()
-	if err != nil {
-		t.Fatal(err)
-	}
 	var clock handClock
 	var failed atomic.Bool
 	var repeated, sent, asked atomic.Int64
 	var last atomic.Uint64
 	p := &heartbeatRepeater{
 		clock: &clock, after: after, maxLoopLag: maxLag, count: func() { repeated.Add(1) },
-		log:    slog.New(slog.DiscardHandler),
-		waiter: w, done: make(chan struct{}),
 		stopped: func() bool {
 			asked.Add(1)
 			return failed.Load()
@@ -50,9 +43,9 @@ func TestHeartbeatIsRepeated(t *testing.T) {
 			last.Store(o.m.Seq)
 		},
 	}
-	go p.runThread()
+	p.start()
 	defer p.end()
-	// looks waits until the thread has read the clock twice, so it has made one full pass after the call.
+	// looks waits until the repeater has read the clock twice, so it has made one full pass after the call.
 	looks := func() {
 		t.Helper()
 		from := clock.looks.Load()
@@ -96,11 +89,11 @@ func TestHeartbeatIsRepeated(t *testing.T) {
 	p.lastTurn.store(clock.instant())
 	expect("the loop runs again, and the next heartbeat is overdue", 4)
 	failed.Store(true)
-	before := asked.Load() // from now on the thread checks this before it sends
+	before := asked.Load() // from now on the repeater checks this before it sends
 	clock.add(after)
 	p.lastTurn.store(clock.instant())
 	eventually(t, "another question", func() bool {
-		w.wake()
+		p.late.Reset(0)
 		return asked.Load() >= before+2
 	})
 	if got := repeated.Load(); got != 4 {

@@ -82,8 +82,7 @@ type Options struct {
 	Clock Clock
 	// Rand replaces the source of random election timeouts. It returns a number in [0, n). May be nil.
 	Rand func(n int64) int64
-	// Net replaces the network of the machine. An ordinary goroutine then repeats late heartbeats, so that the node
-	// also runs in virtual time. May be nil.
+	// Net replaces the network of the machine. May be nil.
 	Net Network
 	// Transport replaces the default transport. Any goroutine may call deliver, which never blocks. May be nil.
 	Transport func(deliver func(core.Message)) (Transport, error)
@@ -185,8 +184,7 @@ func New(opt Options) (*Node, error) {
 	n.lastTick, n.exitNotice = now, n.core.ExitNotice()
 	n.repeater = &heartbeatRepeater{
 		clock: n.clock, after: n.timing.Heartbeat + n.timing.Heartbeat/4, maxLoopLag: n.timing.MinElection / 2,
-		stopped: n.failed.Load,
-		send:    n.transmit, count: func() { n.counters.repeated.Add(1) }, log: n.log, done: make(chan struct{}),
+		stopped: n.failed.Load, send: n.transmit, count: func() { n.counters.repeated.Add(1) },
 	}
 	n.publish()
 	n.shown.Store(&core.HighWaterMark{})
@@ -211,23 +209,13 @@ func (n *Node) Start() error {
 	case n.started:
 		return ErrStarted
 	}
-	repeat, newWaiter := n.repeater.runThread, newThreadWaiter
-	if n.opt.Net != nil {
-		repeat, newWaiter = n.repeater.run, newTimerWaiter
-	}
-	w, err := newWaiter()
-	if err != nil {
-		return err
-	}
 	t, err := n.open()
 	if err != nil {
-		w.close()
 		return err
 	}
 	n.transport = t
-	n.repeater.waiter = w
 	n.started = true
-	go repeat()
+	n.repeater.start()
 	go n.runLoop()
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 // must deliver only messages of authenticated members.
 type Transport interface {
 	// Send sends a message to a node at an address, without a guarantee. It must not block. It is called in the owner
-	// loop, and maybe at the same time by the thread that repeats heartbeats. The message is not modified afterwards.
+	// loop, and possibly at the same time by the heartbeat repeater. The message is not modified afterwards.
 	Send(to core.NodeID, addr string, m core.Message)
 	// Close stops the delivery, releases the port and waits for the transport's goroutines.
 	Close() error

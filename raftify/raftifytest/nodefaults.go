@@ -136,7 +136,7 @@ func (c *Cluster) Pause(id core.NodeID) {
 	c.Tracef("%s is paused", id)
 }
 
-// Stall is Pause, but the thread that repeats a leader's heartbeats runs on for a while (R23).
+// Stall is Pause, but the goroutine that repeats a leader's heartbeats keeps running for a while (R23).
 func (c *Cluster) Stall(id core.NodeID) {
 	n := c.Node(id)
 	if n.core == nil || n.paused {

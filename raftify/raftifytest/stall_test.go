@@ -145,7 +145,7 @@ func TestStalledLoopIsReplaced(t *testing.T) {
 func TestStalledLoopIsReplaced_Mutation(t *testing.T) {
 	var v *raftifytest.Violation
 	if err := stallOnce(t, time.Hour); !errors.As(err, &v) || v.Invariant != "I14" {
-		t.Errorf("with a thread that never stops: %v, want I14 broken", err)
+		t.Errorf("with a repeater that never stops: %v, want I14 broken", err)
 	}
 }
 
@@ -175,8 +175,8 @@ func TestShortStallsKeepTheLeader(t *testing.T) {
 	}
 	with := lost(0)
 	without := lost(time.Nanosecond)
-	t.Logf("leaders lost in 40 runs: %d with the thread, %d without", with, without)
+	t.Logf("leaders lost in 40 runs: %d with the repeater, %d without", with, without)
 	if 2*with >= without {
-		t.Errorf("%d leaders lost with the thread, %d without", with, without)
+		t.Errorf("%d leaders lost with the repeater, %d without", with, without)
 	}
 }
