@@ -185,6 +185,9 @@ linters:
       # This code is quoted in a guide.
       - path: ^node/apptest/guide_test\.go$
         linters: [errcheck]
+      # An assertion must never be weakened to fit a line.
+      - path: _test\.go$
+        linters: [lll]
       # A test may name a clock's instant; it may not sleep.
       - path: _test\.go$
         linters: [forbidigo]
