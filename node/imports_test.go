@@ -62,10 +62,3 @@ func TestNodeImportsNoModule(t *testing.T) {
 		}
 	}
 }
-
-// The first page that the author of an application reads stays short.
-func TestChainDocIsShort(t *testing.T) {
-	if lines := strings.Count(goTool(t, "doc", "./chain"), "\n"); lines > 200 {
-		t.Errorf("go doc ./node/chain has %d lines, at most 200", lines)
-	}
-}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io/fs"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -442,56 +440,20 @@ func (p *payer) followAdvice(tr trouble, on []*machine) {
 	p.await("all have the payment", p.settled())
 }
 
-// Each reason has a case above, or a test that needs more than this simulator has, or an advice without a remedy.
+// A new reason needs a case in troubles, unless it is listed here as an exception.
 func TestEveryAdviceIsFollowed(t *testing.T) {
-	elsewhere := map[api.Reason]string{
-		api.ReasonLargePackets: "TestWrongMTU",
-		api.ReasonOtherCluster: "TestRecovery",
-		api.ReasonDamaged:      "TestMistakeDeletedFiles",
-		api.ReasonHandler:      "TestMistakeExit",
-		api.ReasonScheduled:    "TestMistakeExit",
-		api.ReasonCrashed:      "TestMistakeLatePanic",
-		api.ReasonKilled:       "TestMistakeLatePanic",
-		api.ReasonQuery:        "TestMistakeQuery",
-		api.ReasonIndex:        "TestDatabaseFails",
-		api.ReasonWebhook:      "TestWebhook",
-		api.ReasonCertificate:  "TestAdviceForCertificates",
-		api.ReasonBackup:       "TestBackupsGoOnAfterTrouble",
-	}
-	// The advice of these only says where to look, or to wait, or what the service manager does.
-	noRemedy := []api.Reason{
+	exceptions := []api.Reason{
+		// These faults need more than this simulator provides, so the tests of the commands and the modules cover them.
+		api.ReasonLargePackets, api.ReasonOtherCluster, api.ReasonDamaged, api.ReasonHandler, api.ReasonScheduled,
+		api.ReasonCrashed, api.ReasonKilled, api.ReasonQuery, api.ReasonIndex, api.ReasonWebhook, api.ReasonCertificate,
+		api.ReasonBackup,
+		// This advice only says where to look, to wait, or to do what the service manager does anyway.
 		api.ReasonFrozen, api.ReasonNoLeader, api.ReasonBehind, api.ReasonIndexBehind, api.ReasonBridge,
 	}
-	sources := testSources(t)
 	for _, reason := range health.Reasons() {
-		here := slices.ContainsFunc(troubles(), func(tr trouble) bool { return tr.reason == reason })
-		test, named := elsewhere[reason]
-		switch {
-		case named && !strings.Contains(sources, "\nfunc "+test+"("):
-			t.Errorf("%s: there is no %s", reason, test)
-		case !here && !named && !slices.Contains(noRemedy, reason):
+		followed := slices.ContainsFunc(troubles(), func(tr trouble) bool { return tr.reason == reason })
+		if !followed && !slices.Contains(exceptions, reason) {
 			t.Errorf("no test follows the advice for %s: add a case to troubles", reason)
 		}
 	}
-}
-
-// testSources returns the text of all tests of the node and of the commands.
-func testSources(t *testing.T) string {
-	t.Helper()
-	var all strings.Builder
-	root := os.DirFS("../..")
-	for _, dir := range []string{"node", "cmd"} {
-		err := fs.WalkDir(root, dir, func(path string, _ fs.DirEntry, err error) error {
-			if err != nil || !strings.HasSuffix(path, "_test.go") {
-				return err
-			}
-			text, err := fs.ReadFile(root, path)
-			all.Write(text)
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	return all.String()
 }

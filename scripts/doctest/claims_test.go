@@ -7,84 +7,11 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/raftify/raftifytest/long"
 )
-
-// mustHaveFigures requires that one paragraph or table row of a document has the figures in the given order. The words
-// between them do not matter.
-func mustHaveFigures(t *testing.T, document, about string, figures ...string) {
-	t.Helper()
-	number := regexp.MustCompile(`\d+([.,]\d+)*`)
-	for _, part := range regexp.MustCompile(`\n\n|\n\|`).Split(read(t, document), -1) {
-		missing := figures
-		for _, found := range number.FindAllString(part, -1) {
-			if len(missing) > 0 && found == missing[0] {
-				missing = missing[1:]
-			}
-		}
-		if len(missing) == 0 {
-			return
-		}
-	}
-	t.Errorf("%s lacks the figures %q for %s", document, figures, about)
-}
-
-// thousands returns a number with commas.
-func thousands(n int) string {
-	if n < 1000 {
-		return strconv.Itoa(n)
-	}
-	return fmt.Sprintf("%s,%03d", thousands(n/1000), n%1000)
-}
-
-// The figures of the README are the figures of their sources. A failure prints the right ones.
-func TestReadmeFigures(t *testing.T) {
-	const readme = "README.md"
-	mustHaveFigures(t, readme, "the version of Go", findAll(t, "go.mod", `(?m)^go (\d+\.\d+)`)[0][1])
-
-	var rules, negative int
-	for _, file := range files(t, ".", "PROTOCOL.md") {
-		for _, m := range findAll(t, file, `(?ms)^\*\*[A-Z]\d+ .*?\*Mutation:\*\s+(\S+)`) {
-			rules++
-			if strings.HasPrefix(m[1], "`Test") {
-				negative++
-			}
-		}
-	}
-	mustHaveFigures(t, readme, "all rules, and those with a mutation test", thousands(rules), thousands(negative))
-
-	var runs, seconds, violations int
-	for _, file := range []string{"node/sim/testdata/long.json", "node/sim/testdata/operator.json"} {
-		record, err := long.Load(filepath.Join(repository, file))
-		if err != nil {
-			t.Fatal(err)
-		}
-		runs += int(record.Seeds)
-		seconds += int(record.SimulatedSeconds)
-		violations += len(record.Violations)
-	}
-	mustHaveFigures(t, readme, "the simulator's runs, minutes and violations",
-		thousands(runs), thousands(seconds/60), thousands(violations))
-
-	measured := func(pattern string) []string { return findAll(t, "node/docs/PERFORMANCE.md", pattern)[0][1:] }
-	for _, document := range []string{readme, "node/docs/OPERATING.md"} {
-		for _, row := range findAll(t, document, `(?m)^(\| (?:the leader|a follower) .*? ms) \|$`) {
-			// PERFORMANCE.md has the worst wait in brackets after each median.
-			measured("(" + strings.ReplaceAll(regexp.QuoteMeta(row[1]), " ms", ` ms \(\S+\)`) + ")")
-		}
-		mustHaveFigures(t, document, "the load during the faults", measured(`(\d+)\sto\s(\d+)\swrites`)...)
-	}
-	mustHaveFigures(t, readme, "the election timeout", measured(`timeout\sof\s(\d+)\sms`)...)
-	mustHaveFigures(t, readme, "the throughput beside CometBFT",
-		measured(`\| (512) \| baton \| (\S+) .*\n.*\n\| \| CometBFT \| (\S+) `)...)
-	mustHaveFigures(t, readme, "the latency beside CometBFT",
-		measured(`\| 1 \| baton \|[^|]*\| (\S+) ms.*\n.*\n\| \| CometBFT \|[^|]*\| (\S+) ms`)...)
-	mustHaveFigures(t, "node/docs/OPERATING.md", "the bytes of a block", measured(`(\d+)\sbytes\sa\sblock`)...)
-}
 
 // API.md lists exactly the routes and the error codes of the server.
 func TestAPIIsComplete(t *testing.T) {

@@ -1,5 +1,5 @@
-// Package doctest tests the documents of the whole repository: their links, names, figures and commands. The commands
-// for operators need several machines, and are tested in scripts/lab.
+// Package doctest tests the documents of the whole repository: their links, names and commands. The commands for
+// operators need several machines, and are tested in scripts/lab.
 package doctest
 
 import (
@@ -86,7 +86,7 @@ func TestNamesExist(t *testing.T) {
 		tests.WriteString(read(t, file))
 	}
 	makefile := read(t, "Makefile")
-	name := regexp.MustCompile("`(?:(Test\\w+)`|make\\s([a-z0-9\\s-]+))")
+	name := regexp.MustCompile("`(?:(Test\\w+)[`/]|make\\s([a-z0-9\\s-]+))")
 	for _, file := range files(t, ".", ".md") {
 		for _, m := range name.FindAllStringSubmatch(read(t, file), -1) {
 			if m[1] != "" && !strings.Contains(tests.String(), "func "+m[1]+"(") {
