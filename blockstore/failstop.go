@@ -42,7 +42,7 @@ func (f *failStopFS) file(file vfs.File, err error) (vfs.File, error) {
 func (f *failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := f.file(f.FS.Create(name, c))
 	if strings.HasPrefix(f.PathBase(name), "MANIFEST-") {
-		f.check(syncDir(f.FS, f.PathDir(name)))
+		f.check(SyncDir(f.FS, f.PathDir(name)))
 	}
 	return file, err
 }

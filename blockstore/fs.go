@@ -41,5 +41,15 @@ func ReplaceFile(fs FS, path, content string) error {
 	if err := fs.Rename(path+".tmp", path); err != nil {
 		return err
 	}
-	return syncDir(fs, fs.PathDir(path))
+	return SyncDir(fs, fs.PathDir(path))
+}
+
+// SyncDir makes the entries of a directory durable. Until then, a power failure can undo the creation or renaming of a
+// file, even if the file itself has been synced.
+func SyncDir(fs FS, dir string) error {
+	f, err := fs.OpenDir(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
 }

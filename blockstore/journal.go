@@ -94,7 +94,7 @@ func createJournal(fs vfs.FS, dir string, ring int) (*journal, error) {
 			return nil, errors.Join(fmt.Errorf("write journal: %w", err), file.Close())
 		}
 	}
-	if err := errors.Join(file.Sync(), file.Close(), syncDir(fs, dir)); err != nil {
+	if err := errors.Join(file.Sync(), file.Close(), SyncDir(fs, dir)); err != nil {
 		return nil, fmt.Errorf("sync journal: %w", err)
 	}
 	return j, j.open(fs, dir)

@@ -15,6 +15,7 @@ import (
 	"filippo.io/age"
 	"filippo.io/age/armor"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 )
 
@@ -312,7 +313,7 @@ func writeNew(path string, data []byte, mode fs.FileMode) (err error) {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return errors.Join(err, os.Remove(path))
 	}
-	return syncDir(filepath.Dir(path))
+	return blockstore.SyncDir(blockstore.Disk(), filepath.Dir(path))
 }
 
 // replaceFile replaces the file path, or the target of that link, in one step. The file keeps its owner.
@@ -333,7 +334,7 @@ func replaceFile(path string, data []byte, mode fs.FileMode) error {
 	if err := os.Rename(next, path); err != nil {
 		return errors.Join(err, os.Remove(next))
 	}
-	return syncDir(filepath.Dir(path))
+	return blockstore.SyncDir(blockstore.Disk(), filepath.Dir(path))
 }
 
 // rewriteFile is replaceFile with the mode of the old file, or else 0600.
@@ -351,14 +352,6 @@ func KeepOwner(path string, old fs.FileInfo) error {
 		return os.Lchown(path, int(s.Uid), int(s.Gid))
 	}
 	return nil
-}
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // invariant panics if ok is false. It checks this package's own code, never input.

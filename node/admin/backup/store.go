@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/baton-ha/baton/blockstore"
 )
 
 // Store holds backup files. It is implemented by [Dir] and by the S3 bucket in node/modules/s3. File names are
@@ -107,7 +109,7 @@ func (d Dir) Put(_ context.Context, name string, r io.Reader) error {
 	}
 	for name != "." && err == nil { // each directory on the way may be new
 		name = path.Dir(name)
-		err = syncDir(d.path(name))
+		err = blockstore.SyncDir(blockstore.Disk(), d.path(name))
 	}
 	return err
 }
@@ -120,14 +122,6 @@ func removeAbandoned(dir string) {
 			_ = os.Remove(part) // another node may be faster
 		}
 	}
-}
-
-func syncDir(name string) error {
-	dir, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
 
 // Open implements [Store].

@@ -14,8 +14,8 @@ import (
 	"github.com/baton-ha/baton/node/admin/archive"
 )
 
-// ExportFile writes an archive of a range of blocks to the new file out. It writes a temporary file, and renames that
-// when it is complete and synced.
+// ExportFile writes an archive of a range of blocks to the new file out. The file appears under that name only
+// when it is complete, and is durable when ExportFile returns.
 func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (s archive.Summary, err error) {
 	if _, err := os.Lstat(out); err == nil {
 		return s, fmt.Errorf("--out: %s exists, and may have blocks that this node lacks: name a new file", out)
@@ -24,19 +24,17 @@ func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (s arc
 	if err != nil {
 		return s, fmt.Errorf("--out: %w", err)
 	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(f.Name()))
-		}
-	}()
 	s, err = d.export(ctx, f, r)
 	if err == nil {
 		err = f.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return s, err
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = os.Rename(f.Name(), out)
 	}
-	return s, os.Rename(f.Name(), out)
+	if err != nil {
+		return s, errors.Join(err, os.Remove(f.Name()))
+	}
+	return s, blockstore.SyncDir(blockstore.Disk(), filepath.Dir(out))
 }
 
 // export writes an archive of the directory. If the directory is in use, the running node writes the archive.

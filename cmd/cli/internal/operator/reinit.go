@@ -149,5 +149,6 @@ func emptyDir(dir string, remove bool, precious ...string) (kept string, err err
 	if err := os.Mkdir(dir, info.Mode().Perm()); err != nil && !errors.Is(err, fs.ErrExist) {
 		return kept, err
 	}
-	return kept, config.KeepOwner(dir, info)
+	// Without the sync, a power failure could bring the old directory back after the node has rejoined without it.
+	return kept, errors.Join(config.KeepOwner(dir, info), blockstore.SyncDir(blockstore.Disk(), filepath.Dir(dir)))
 }
