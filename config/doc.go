@@ -7,7 +7,8 @@
 //   - Key files, one Ed25519 key each: [Program.LoadKey] and [WriteKey].
 //
 // [Program.Open] reads all files of one node and checks them against each other. `baton run` and `baton config check`
-// both use it. [Config.Encode] is the one form in which a config.json is written, and [Program.Edit] changes a file.
+// both use it. [NodeConfig] translates the result into the configuration of package node. [Config.Encode] is the one
+// form in which a config.json is written, and [Program.Edit] changes a file.
 //
 // # The reference page
 //

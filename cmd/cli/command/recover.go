@@ -17,7 +17,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/host"
-	"github.com/baton-ha/baton/cmd/cli/internal/operator"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin"
@@ -38,7 +37,7 @@ func (p *Program) openRecovery(file string) (*config.Node, recovery.Config, erro
 	if err != nil {
 		return nil, recovery.Config{}, err
 	}
-	cfg := operator.NodeConfig(files)
+	cfg := config.NodeConfig(files)
 	cfg.Apps = p.Apps
 	r, err := cfg.Recovery()
 	return files, r, err

@@ -19,7 +19,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/cmd/cli/internal/host"
-	"github.com/baton-ha/baton/cmd/cli/internal/operator"
 	"github.com/baton-ha/baton/cmd/cli/internal/reload"
 	"github.com/baton-ha/baton/cmd/internal/logqueue"
 	"github.com/baton-ha/baton/cmd/internal/supervise"
@@ -177,7 +176,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	}
 	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_lost_total",
 		"Log lines that were dropped because the reader of the log was too slow or had ended.")}
-	cfg := operator.NodeConfig(files)
+	cfg := config.NodeConfig(files)
 	cfg.Logger = log
 	cfg.Apps = p.Apps
 	cfg.Version = codeVersion(p.version)

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
-	"github.com/baton-ha/baton/cmd/cli/internal/operator"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/settings"
@@ -210,7 +209,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Fatal(err)
 	}
 	files.AppKey = files.NodeKey
-	cfg := operator.NodeConfig(files)
+	cfg := config.NodeConfig(files)
 	if string(cfg.AppSection) != `{"url":"x"}` || !cfg.AppKey.Equal(files.NodeKey) {
 		t.Errorf("section %s and key of the application", cfg.AppSection)
 	}
@@ -256,7 +255,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Errorf("sync = %+v", s)
 	}
 	files.Config.State.Archive = true
-	if cfg = operator.NodeConfig(files); !cfg.State.Archive {
+	if cfg = config.NodeConfig(files); !cfg.State.Archive {
 		t.Errorf("an archive: %+v", cfg.State)
 	}
 }

@@ -102,7 +102,7 @@ func (d *Diagnosis) checkOwnDisk(c *config.Config) {
 
 // checkOwnPorts tests that a node that does not run could listen.
 func (d *Diagnosis) checkOwnPorts(ctx context.Context, files *config.Node) {
-	c, hosts := files.Config, operator.NodeConfig(files).Peer.Hosts()
+	c, hosts := files.Config, config.NodeConfig(files).Peer.Hosts()
 	var errs []error
 	gossip := net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort))
 	for _, addr := range []string{gossip, c.Peer.Listen, c.API.Listen} {

@@ -71,7 +71,7 @@ func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) 
 	if err != nil {
 		return nil, err
 	}
-	like := NodeConfig(&config.Node{Config: cfg})
+	like := config.NodeConfig(&config.Node{Config: cfg})
 	stored, err := like.PeersFile().Newest(like.DataDir, like.Peer.Peers)
 	if err != nil {
 		return nil, err

@@ -1,7 +1,6 @@
 package operator
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,7 +12,6 @@ import (
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
-	"github.com/baton-ha/baton/raftify/core"
 )
 
 // Binary is the program that runs the nodes of a chain on this machine.
@@ -156,59 +154,10 @@ func (b *Binary) GivenGenesis(g *chain.Genesis, text string) (block.Hash, error)
 	return given, err
 }
 
-// NodeConfig returns the settings of a node from its valid files. They have no logger.
-func NodeConfig(files *config.Node) node.Config {
-	c, paths := files.Config, files.Config.Paths()
-	cfg := node.DefaultConfig()
-	cfg.ID = c.ID
-	cfg.DataDir = paths.DataDir
-	cfg.MetaDir = paths.MetaDir
-	cfg.Genesis = files.Genesis
-	cfg.ProcessorKey = files.ProcessorKey
-	cfg.ProcessorKeyFrom = files.ProcessorKeyFrom
-	cfg.UpgradeTo = c.Upgrade.To
-	cfg.BackedUp = c.Backup.To != ""
-	cfg.LeadLast = c.Lead == config.LeadLast
-	cfg.AppSection, cfg.AppKey = json.RawMessage(c.App), files.AppKey
-	cfg.Sections = c.Sections()
-	cfg.API.Certificate = files.TLS
-	cfg.API.ValidTokens = files.Tokens
-	cfg.Token = files.Token
-
-	r := &cfg.Raftify
-	r.ID = core.NodeID(c.ID)
-	r.Peers = c.GossipPeers()
-	r.BindAddr = c.Raftify.BindAddr
-	r.BindPort = c.Raftify.BindPort
-	r.AdvertiseAddr = c.Raftify.AdvertiseAddr
-	r.MaxNodes, r.Expect = c.Raftify.MaxNodes, c.Raftify.Expect
-	if len(files.GossipKeys) > 0 {
-		r.Encrypt, r.EncryptAlso = files.GossipKeys[0], files.GossipKeys[1:]
-	}
-	r.Performance = c.Raftify.Performance
-	r.DemoteAfter = c.Raftify.KickAfter.Std()
-	r.LogLevel = c.Raftify.LogLevel
-	timing := c.RaftTiming()
-	r.Timing = &timing
-
-	cfg.Peer.ID = c.ID
-	cfg.Peer.Listen = c.Peer.Listen
-	cfg.Peer.Key = files.NodeKey
-	cfg.Peer.QueueFrames = c.Limits.PeerQueue
-	for _, p := range c.Peer.Peers {
-		key, _ := config.ParsePublicKey(p.PublicKey)
-		if p.ID == c.ID && c.Peer.Advertise != "" {
-			p.Addr = c.Peer.Advertise
-		}
-		cfg.Peer.Peers = append(cfg.Peer.Peers, node.Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
-	}
-	return cfg
-}
-
 // withStoredPeers returns the settings of a node with the peers of its newest configuration: the config file does not
 // follow the changes of the members.
 func withStoredPeers(files *config.Node) node.Config {
-	cfg := NodeConfig(files)
+	cfg := config.NodeConfig(files)
 	if stored, err := cfg.PeersFile().Read(); err == nil { // `run` reports an unreadable file
 		cfg.Peer.Peers = stored.Contacts(cfg.Peer)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/host"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/admin/health"
@@ -28,7 +29,7 @@ func (n *Node) Bootstrap(ctx context.Context) (chainID string, members []string,
 	if files.Config.Replica() {
 		return "", nil, errReplica
 	}
-	cfg := NodeConfig(files)
+	cfg := config.NodeConfig(files)
 	if err := n.permitBootstrap(ctx, &cfg); err != nil {
 		return "", nil, fmt.Errorf("no new chain begins: %w", err)
 	}

@@ -59,7 +59,7 @@ func (b *Binary) PresentKeyFile(configFile string) ([]byte, block.Key, error) {
 		return nil, block.Key{}, fmt.Errorf("%s is a replica and has no keys: use the config of a processor",
 			files.Config.ID)
 	}
-	ring, err := keyring.Open(NodeConfig(files).KeyRing())
+	ring, err := keyring.Open(config.NodeConfig(files).KeyRing())
 	if err != nil {
 		return nil, block.Key{}, err
 	}

@@ -1,0 +1,61 @@
+package config
+
+import (
+	"encoding/json"
+
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// NodeConfig translates a node's validated files into the configuration of package node. The caller adds the logger
+// and the application.
+//
+// The sections that package settings defines are copied as a whole. Any other key reaches the node only if it is copied
+// here.
+func NodeConfig(files *Node) node.Config {
+	c, paths := files.Config, files.Config.Paths()
+	cfg := node.DefaultConfig()
+	cfg.ID = c.ID
+	cfg.DataDir = paths.DataDir
+	cfg.MetaDir = paths.MetaDir
+	cfg.Genesis = files.Genesis
+	cfg.ProcessorKey = files.ProcessorKey
+	cfg.ProcessorKeyFrom = files.ProcessorKeyFrom
+	cfg.UpgradeTo = c.Upgrade.To
+	cfg.BackedUp = c.Backup.To != ""
+	cfg.LeadLast = c.Lead == LeadLast
+	cfg.AppSection, cfg.AppKey = json.RawMessage(c.App), files.AppKey
+	cfg.Sections = c.Sections()
+	cfg.API.Certificate = files.TLS
+	cfg.API.ValidTokens = files.Tokens
+	cfg.Token = files.Token
+
+	r := &cfg.Raftify
+	r.ID = core.NodeID(c.ID)
+	r.Peers = c.GossipPeers()
+	r.BindAddr = c.Raftify.BindAddr
+	r.BindPort = c.Raftify.BindPort
+	r.AdvertiseAddr = c.Raftify.AdvertiseAddr
+	r.MaxNodes, r.Expect = c.Raftify.MaxNodes, c.Raftify.Expect
+	if len(files.GossipKeys) > 0 {
+		r.Encrypt, r.EncryptAlso = files.GossipKeys[0], files.GossipKeys[1:]
+	}
+	r.Performance = c.Raftify.Performance
+	r.DemoteAfter = c.Raftify.KickAfter.Std()
+	r.LogLevel = c.Raftify.LogLevel
+	timing := c.RaftTiming()
+	r.Timing = &timing
+
+	cfg.Peer.ID = c.ID
+	cfg.Peer.Listen = c.Peer.Listen
+	cfg.Peer.Key = files.NodeKey
+	cfg.Peer.QueueFrames = c.Limits.PeerQueue
+	for _, p := range c.Peer.Peers {
+		key, _ := ParsePublicKey(p.PublicKey)
+		if p.ID == c.ID && c.Peer.Advertise != "" {
+			p.Addr = c.Peer.Advertise
+		}
+		cfg.Peer.Peers = append(cfg.Peer.Peers, node.Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
+	}
+	return cfg
+}
