@@ -1,6 +1,7 @@
 package config
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -8,11 +9,19 @@ import (
 	"testing"
 )
 
-// The examples load, and they are what `init --systemd` writes, except for the keys and the time. With -update, the
-// test writes them again, and throws the private keys away.
+// The examples are valid, and are what `init --systemd` writes, with fixed values in place of the random keys and the
+// creation time. With -update, the test regenerates them.
 func TestExamples(t *testing.T) {
-	varying := regexp.MustCompile(`[0-9a-f]{64}|"created": ".*"`)
+	publicKey, created := regexp.MustCompile(`[0-9a-f]{64}`), regexp.MustCompile(`"created": ".*"`)
 	for name, size := range map[string]int{"three-nodes": 3, "five-nodes": 5} {
+		// A hash stands in for each generated public key, so nobody knows a private key for the examples.
+		placeholders := map[string]string{keyA: keyA}
+		placeholder := func(key string) string {
+			if placeholders[key] == "" {
+				placeholders[key] = fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, name, len(placeholders))))
+			}
+			return placeholders[key]
+		}
 		opts := InitOptions{
 			Out: filepath.Join(t.TempDir(), name), ChainID: "mychain", Systemd: true,
 			Fund: map[string]map[string]string{keyA: {"native": "1000000"}},
@@ -31,9 +40,8 @@ func TestExamples(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if *update {
-				golden(t, example, string(fresh))
-			}
+			text := publicKey.ReplaceAllStringFunc(string(fresh), placeholder)
+			golden(t, example, created.ReplaceAllString(text, `"created": "2026-12-27T20:46:40Z"`))
 			if i == 0 {
 				_, err = baton.LoadGenesis(example)
 			} else {
@@ -41,10 +49,6 @@ func TestExamples(t *testing.T) {
 			}
 			if err != nil {
 				t.Error(err)
-			}
-			text, _ := os.ReadFile(example) // an error is reported above
-			if varying.ReplaceAllString(string(text), "") != varying.ReplaceAllString(string(fresh), "") {
-				t.Errorf("%s differs from what init writes: run `go test ./config -run TestExamples -update`", example)
 			}
 		}
 	}

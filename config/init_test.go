@@ -73,7 +73,7 @@ func golden(t *testing.T, path, got string) {
 		t.Fatal(err)
 	}
 	if got != string(want) {
-		t.Errorf("differs from %s; got:\n%s", path, got)
+		t.Errorf("differs from %s, which `go test ./config -update` regenerates; got:\n%s", path, got)
 	}
 }
 
