@@ -101,7 +101,7 @@ func troublesOfMembers() []trouble {
 			func(p *payer, on []*machine) { p.rotateUntilDone(on[0], true, false) },
 		},
 		{
-			api.ReasonOtherChain, "give it the right one, run `baton reinit`",
+			api.ReasonOtherChain, "install the correct file, run `baton reinit`",
 			[]extent{oneNode},
 			each(func(p *payer, m *machine) {
 				other := *p.genesis

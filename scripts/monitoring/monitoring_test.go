@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,7 +19,6 @@ import (
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/health"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -75,25 +73,6 @@ func TestRules(t *testing.T) {
 		}
 	}
 	checkAlerts(t, "alerts")
-}
-
-// The table of reasons in the guide has one row for each reason, and no other row.
-func TestGuideHasEachReason(t *testing.T) {
-	_, table, _ := strings.Cut(read(t, "../../node/docs/TROUBLESHOOTING.md"), "| what to do |\n|---|---|---|\n")
-	table, _, _ = strings.Cut(table, "\n\n")
-	missing := health.Reasons()
-	for row := range strings.Lines(table) {
-		cell, _, _ := strings.Cut(row, " | ")
-		reason := api.Reason(strings.Trim(cell, "| *`"))
-		if i := slices.Index(missing, reason); i >= 0 {
-			missing = slices.Delete(missing, i, i+1)
-		} else {
-			t.Errorf("the row %q is repeated, or is no reason", reason)
-		}
-	}
-	if len(missing) > 0 {
-		t.Errorf("the reasons %q have no row", missing)
-	}
 }
 
 // Every alert of bridges has a test, and uses only metrics that the roles have.

@@ -2,7 +2,6 @@ package health
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,115 +23,12 @@ const (
 	repeatSame    = 10 * time.Minute
 )
 
-// kind has the properties of a reason.
-type kind struct {
-	reason api.Reason
-	alarm  bool          // the cluster cannot fix it: it is logged as an error, and counted
-	quiet  time.Duration // it is logged only when it has lasted so long
-	next   string
-}
-
-// kinds has all reasons, the most important one first.
-var kinds = []kind{
-	{api.ReasonFrozen, true, patience, "Check the load of that machine, and restart the node."},
-	{
-		api.ReasonRemoved, true, 0,
-		"Stop this node. After `baton member replace`, start it with its new files. Otherwise, and only if its key " +
-			"has never leaked, run `baton member add` with that key on a member.",
-	},
-	{api.ReasonReplaced, true, patience, "Stop that node, run `baton reinit`, and start it."},
-	{api.ReasonNoCluster, false, patience, "Start the missing nodes, and open the ports between the machines."},
-	{
-		api.ReasonNoMajority, true, 0,
-		"Start the silent machines and their nodes, or fix the network. A node that you have replaced needs its new " +
-			"files. Only if too few disks are left for a majority: `baton recover`.",
-	},
-	{api.ReasonRecovering, false, 0, "Add machines with `baton member add`, see RECOVERY.md."},
-	{api.ReasonCutOff, true, patience, "Check the processors, and the network to them."},
-	{
-		api.ReasonLargePackets, true, 0,
-		"Set the MTU of the machines to that of the network between them, or let ICMP pass.",
-	},
-	{
-		api.ReasonOtherChain, true, 0,
-		"Stop the node with the wrong genesis.json, give it the right one, run `baton reinit`, and start it.",
-	},
-	{api.ReasonOtherCluster, true, 0, "Stop that machine, or close the peer port to it. See RECOVERY.md."},
-	{api.ReasonCodeMissing, true, 0, "Install the newer program on that machine, and restart the node."},
-	{
-		api.ReasonProcessorKey, true, 0,
-		"Start a member that has the key. If none has it, or the chain needs a new one, use the root key: " +
-			"`baton key rotate-processor --request FILE` (KEYS.md).",
-	},
-	{api.ReasonDiskFull, true, 0, "Free space on that disk, enlarge it, or lower limits.free_bytes and restart."},
-	{api.ReasonDiskFailing, true, patience, "Check that disk. If its content is lost: `baton reinit`."},
-	{api.ReasonNoLeader, false, 0, "If it lasts, read the logs of the voters, and run `baton doctor`."},
-	{api.ReasonStalled, true, 0, "Read the log of the leader, and run `baton doctor`: it tests disks and network."},
-	{api.ReasonPeerLink, true, 0, "Open the peer port between these machines. `baton doctor` tests it."},
-	{api.ReasonStuck, true, 0, "Read the log of that node. If its data directory is bad: `baton reinit`."},
-	{
-		api.ReasonDamaged, true, patience,
-		"Start a node that has the block. If only a signature is lost, let the damaged node lead: it signs again. " +
-			"Use `baton reinit` only if another node has all of its blocks.",
-	},
-	{api.ReasonOtherProgram, true, 0, "Install the same program everywhere. Changed messages need a new version name."},
-	{
-		api.ReasonNondeterminism, true, 0,
-		"Keep all data directories, and fix the application. See APPLICATION-FAULTS.md.",
-	},
-	{api.ReasonHandler, true, 0, "Fix the application. If a message is the cause, see `baton message disable`."},
-	{api.ReasonCrashed, true, 0, "Read the log of that node, which has the stack, and fix the program."},
-	{api.ReasonQuery, true, 0, "Fix the application, and restart the node's service."},
-	{api.ReasonClock, true, 0, "Check `timedatectl` on all machines."},
-	{api.ReasonUDPLost, true, 0, "Open the gossip port for UDP between these machines."},
-	{api.ReasonIndex, true, 0, "The chain goes on, and the index catches up when that is fixed."},
-	{api.ReasonWebhook, true, patience, "Check the receiver. It gets all events when it works again."},
-	{api.ReasonBridge, false, 0, "Check the providers of that node, and run `baton bridge status`. See BRIDGE.md."},
-	{api.ReasonIndexBehind, false, 0, "If the distance grows, check the load and the disk of the database."},
-	{
-		api.ReasonSlow, false, 0,
-		`Check the network and the load of that machine. If it is small or far on purpose, set "lead": "last" there.`,
-	},
-	{
-		api.ReasonApplication, false, 0,
-		"Fix what the application needs on that machine: read its log, and check the section app of its config.",
-	},
-	{api.ReasonScheduled, false, 0, "Check the application. `baton message disable` postpones the messages of a type."},
-	{api.ReasonReplica, false, 0, "Run `baton status` on that machine."},
-	{api.ReasonDiskLow, false, 0, "Free space on that disk, or set retention.blocks and restart."},
-	{
-		api.ReasonBackup, false, 0,
-		"Run `baton backup` on that machine, fix what it names, and check `systemctl status baton-backup.timer`.",
-	},
-	{api.ReasonCertificate, false, 0, "Renew api.tls_cert, and run `baton reload`."},
-	{api.ReasonBehind, false, patience, "Wait until the node has caught up."},
-	{api.ReasonKilled, false, 0, "If no operator has done that, look for a lack of memory in `journalctl -k`."},
-}
-
 // The kinds of alarms that are events and no lasting problems. All other kinds are reasons.
 const (
 	AlarmElection    = "election"
 	AlarmReplication = "replication"
 	AlarmOldDir      = "old_dir"
 )
-
-func rank(r api.Reason) int {
-	return slices.IndexFunc(kinds, func(k kind) bool { return k.reason == r })
-}
-
-// Reasons returns all reasons that this program reports.
-func Reasons() []api.Reason {
-	out := make([]api.Reason, len(kinds))
-	for i, k := range kinds {
-		out[i] = k.reason
-	}
-	return out
-}
-
-// NewProblem returns a problem with the next step for its reason, which must be one of Reasons.
-func NewProblem(reason api.Reason, format string, args ...any) api.Problem {
-	return api.Problem{Reason: reason, Text: fmt.Sprintf(format, args...), Next: kinds[rank(reason)].next}
-}
 
 // Source finds the problems of a node. A Monitor calls it from one goroutine. It must not wait for I/O.
 type Source interface {
