@@ -1,13 +1,10 @@
 package chain
 
-import (
-	"errors"
-	"slices"
-)
+import "errors"
 
-// Admitter is an [App] that sees each transaction of a client before its messages, also [AddKey] and its kin and a
-// withdrawal to another chain. Use it for a fee, a list of admitted accounts, or a pause. An App without it gets
-// [AdmitDefault]. Source: the AnteHandler of the Cosmos SDK.
+// Admitter is an [App] that sees each client transaction before its messages run. That includes built-in messages such
+// as [AddKey] and [Noop], and withdrawals to another chain. Use it for a fee, an allowlist, or a pause. An App without
+// it gets [AdmitDefault]. Source: the AnteHandler of the Cosmos SDK.
 //
 // Admit is a part of the transaction, and has the rules of [App.Execute]. After an error of Admit or of a message, the
 // transaction has no effect. So unlike in Cosmos, a rejected transaction pays no fee.
@@ -26,20 +23,31 @@ type TxInfo struct {
 	Bytes int
 }
 
-var errNoFunds = errors.New("only an account that holds a balance can change its keys")
+var (
+	errNoFunds    = errors.New("only an account that holds a balance can change its keys")
+	errNewAccount = errors.New("only an account that holds a balance or has used a nonce can send a no-op")
+)
 
-// AdmitDefault admits every transaction, unless it changes the keys of an account that holds nothing. No handler of an
-// App sees these messages, so any new key could fill the chain with them. The App must return its error unchanged.
+// AdmitDefault admits every transaction, with two exceptions for accounts that hold no balance: they cannot change
+// their keys, and they cannot send a [Noop] as their first transaction. These messages never reach the App's handlers,
+// so anybody could otherwise generate keys and fill the chain with them. The App must return the error unchanged.
 func AdmitDefault(ctx *Context, tx TxInfo) error {
-	changesKeys := func(m Message) bool { _, ok := m.own.(*KeyMessage); return ok }
-	if !slices.ContainsFunc(tx.Messages, changesKeys) {
+	var refusal error
+	for _, m := range tx.Messages {
+		if _, changesKeys := m.own.(*KeyMessage); changesKeys {
+			refusal = errNoFunds
+		} else if m.Type == Noop && ctx.tx.nonce == 0 {
+			refusal = errNewAccount
+		}
+	}
+	if refusal == nil {
 		return nil
 	}
 	ctx.overlay.enter()
 	cell, err := ctx.overlay.account(ctx.Sender())
 	ctx.overlay.leave()
 	if err == nil && len(cell.account.holdings) == 0 {
-		return errNoFunds
+		return refusal
 	}
 	return err
 }

@@ -41,6 +41,47 @@ func TestKeysNeedABalance(t *testing.T) {
 	}
 }
 
+// A no-op consumes its nonce, pays the fee, and is not free for keys that were never funded.
+func TestNoop(t *testing.T) {
+	const noop = `{"type":"noop"}`
+	ws, stranger := newWallets(2), newWallet(7)
+	e, s := newChain(t, testGenesis(ws), Ledger{})
+	_, _, results := mustBuild(t, e, s, mustParse(t, e,
+		stranger.messages(0, 0, noop),
+		ws[0].messages(0, 0, noop), ws[0].transfer(0, stranger.pub, "1"),
+		ws[0].messages(1, 0, transferJSON(stranger.pub, "gold", "1")),
+		stranger.messages(0, 0, transferJSON(ws[0].pub, "gold", "1")), stranger.messages(1, 0, noop),
+		stranger.messages(2, 0, setThresholdJSON+","+noop))...)
+	wantOutcomes(t, results, errNewAccount.Error(), "", "nonce 0, expected 1", "", "", "", errNoFunds.Error())
+
+	g := testGenesis(ws)
+	g.App = fmt.Appendf(nil, `{"fee":"600","fee_to":"%s"}`, ws[1].pub)
+	e, s = newChain(t, g, Ledger{})
+	_, next, results := mustBuild(t, e, s, mustParse(t, e, ws[0].messages(0, 0, noop), ws[0].messages(1, 0, noop))...)
+	wantOutcomes(t, results, "", "fee: insufficient funds")
+	if got := balance(t, next, ws[0].pub, NativeAsset); got != "400" {
+		t.Errorf("the balance after one no-op is %s, want 400", got)
+	}
+	if _, err := e.Parse(ws[0].messages(0, 0, `{"type":"noop","padding":"x"}`)); err == nil {
+		t.Error("a no-op with a field is accepted")
+	}
+}
+
+func TestSalt(t *testing.T) {
+	ws := newWallets(1)
+	e, _ := newChain(t, testGenesis(ws), Ledger{})
+	for salt, valid := range map[string]bool{
+		`""`: true, `"` + strings.Repeat("s", maxSaltBytes) + `"`: true,
+		`"` + strings.Repeat("s", maxSaltBytes+1) + `"`: false, `7`: false,
+	} {
+		_, err := e.Parse(ws[0].sign(fmt.Sprintf(
+			`{"chain_id":"test","public_key":"%s","nonce":0,"messages":[{"type":"noop"}],"salt":%s}`, ws[0].pub, salt)))
+		if (err == nil) != valid {
+			t.Errorf("salt %s: %v", salt, err)
+		}
+	}
+}
+
 func TestAdmitComesFirst(t *testing.T) {
 	ws := newWallets(2)
 	var seen []string

@@ -142,6 +142,7 @@ func userMessages() []MessageType {
 	}
 	return Handlers{
 		On[keyChange](AddKey, nil), On[keyChange](RemoveKey, nil), On[threshold](SetThreshold, nil),
+		On[struct{}](Noop, nil),
 	}.Messages()
 }
 

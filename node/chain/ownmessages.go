@@ -20,6 +20,16 @@ const (
 	RotateProcessor = "rotate_processor"
 )
 
+// Noop is the type of a message without fields that does nothing. A sender uses it to consume a nonce, which cancels
+// every other transaction with that nonce and unblocks the transactions with higher nonces. It goes through
+// [Admitter.Admit] like any other message, so it pays the application's fee.
+const Noop = "noop"
+
+// noopMessage is a decoded [Noop].
+type noopMessage struct{}
+
+func (noopMessage) execute(*execution, *Context) error { return nil }
+
 // ownMessage is a decoded message of the chain itself. It belongs to no [App]: all code versions execute it in the same
 // way.
 type ownMessage interface {
@@ -32,7 +42,7 @@ type ownType string
 
 // ofRole reports whether the chain checks the sender of the message, see [Message].
 func (t ownType) ofRole() bool {
-	return !slices.Contains([]ownType{AddKey, RemoveKey, SetThreshold}, t)
+	return !slices.Contains([]ownType{AddKey, RemoveKey, SetThreshold, Noop}, t)
 }
 
 func (t ownType) decode(f *Fields) (ownMessage, error) {
@@ -45,6 +55,8 @@ func (t ownType) decode(f *Fields) (ownMessage, error) {
 		return decodeDue(f)
 	case AddKey, RemoveKey, SetThreshold:
 		return decodeKeyMessage(string(t), f)
+	case Noop:
+		return noopMessage{}, nil
 	default:
 		return decodeUpgrade(string(t), f)
 	}
@@ -54,7 +66,7 @@ func (t ownType) decode(f *Fields) (ownMessage, error) {
 func ownTypes() []ownType {
 	return []ownType{
 		ProposeUpgrade, CancelUpgrade, ConfirmUpgrade, InitiateUpgrade, ActivateUpgrade,
-		RotateProcessor, LoadAnswers, RunDue, AddKey, RemoveKey, SetThreshold,
+		RotateProcessor, LoadAnswers, RunDue, AddKey, RemoveKey, SetThreshold, Noop,
 	}
 }
 

@@ -71,6 +71,7 @@ type payload struct {
 	Account   chain.PublicKey `json:"account,omitzero" help:"The account, if its id is not public_key."`
 	Nonce     uint64          `json:"nonce" help:"The number of the account's earlier transactions."`
 	MaxHeight uint64          `json:"max_height,omitzero" help:"No higher block may contain the transaction."`
+	Salt      string          `json:"salt,omitzero" help:"Random, up to 128 bytes. Keeps identical payments distinct."`
 }
 
 const introduction = "Every node serves the whole API. The payload of a transaction is the JSON of a Payload. Sign " +

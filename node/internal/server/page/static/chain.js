@@ -29,6 +29,7 @@ const ownMessages = new Map(Object.entries({
   initiate_upgrade: (m) => `last block before version ${m.version}`,
   activate_upgrade: (m) => `version ${m.version} begins`,
   rotate_processor: () => 'processor key replaced',
+  noop: () => 'no-op that consumes a nonce',
   add_key: () => 'key added to an account',
   remove_key: () => 'key removed from an account',
   set_threshold: (m) => `an account now needs ${m.threshold} keys`,
