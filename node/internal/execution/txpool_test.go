@@ -139,10 +139,13 @@ func TestRejectionOfASizeNeedsTheTip(t *testing.T) {
 	e := w.engine(r, states[0], states...)
 	tip := replication.Ref{Hash: blocks[0].Hash()}
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: tip})
-	e.resolved.Store(&target{replication.Ref{Height: 1}, 2})
-	if keepOut(e, w.tx(0, 0), 2, chain.ChainLimit); len(r.rejected) != 0 {
-		t.Error("rejected on an older state than that after this leader's newest block")
+	unpublished := replication.Ref{Height: 1, Hash: blocks[1].Hash()}
+	e.resolved.Store(&target{unpublished, 2})
+	keepOut(e, w.tx(0, 0), 2, chain.ChainLimit)
+	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.BadNonce || r.rejected[0].DecidedOn != unpublished {
+		t.Fatalf("not decided on this leader's latest block, which contains the transaction: %+v", r.rejected)
 	}
+	r.rejected = nil
 	e.resolved.Store(&target{replication.Ref{Height: 1}, 1})
 	keepOut(e, w.tx(0, 0), 2, chain.ChainLimit)
 	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.ChainLimit || r.rejected[0].DecidedOn != tip {

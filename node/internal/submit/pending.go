@@ -225,7 +225,7 @@ func (t *Tracker) add(client fairshare.Client, list []started) []*pending {
 			t.serial++
 			p.serial = t.serial
 			t.pending[p.tx.Hash()] = p
-			t.nonces[accountNonce{p.tx.Sender(), p.tx.Nonce()}]++
+			t.countNonce(p, 1)
 			t.bytes += int64(p.tx.Size())
 			added = append(added, p)
 		}
@@ -386,10 +386,7 @@ func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
 	}
 	delete(t.pending, h)
 	delete(t.rejected, h)
-	nonce := accountNonce{p.tx.Sender(), p.tx.Nonce()}
-	if t.nonces[nonce]--; t.nonces[nonce] == 0 {
-		delete(t.nonces, nonce)
-	}
+	t.countNonce(p, -1)
 	if p.forwarding {
 		// The client may submit the same bytes again at once. The message with this attempt must not count after
 		// that.

@@ -20,10 +20,21 @@ func (t *Tracker) ReceiveRejection(r peerapi.Rejection) {
 		t.mu.Unlock()
 		return
 	}
-	p.rejection = &r
-	t.rejected[r.Hash] = p
+	t.setRejection(p, &r)
 	t.mu.Unlock()
 	t.settle(&r)
+}
+
+// setRejection records the rejection of p's latest attempt, or clears it if r is nil. The caller holds the lock.
+func (t *Tracker) setRejection(p *pending, r *peerapi.Rejection) {
+	t.countNonce(p, -1)
+	p.rejection = r
+	t.countNonce(p, 1)
+	if r != nil {
+		t.rejected[p.tx.Hash()] = p
+	} else {
+		delete(t.rejected, p.tx.Hash())
+	}
 }
 
 // settle answers the client if the block that r was decided on is final. It reads from the store, and so never under
@@ -84,6 +95,19 @@ type accountNonce struct {
 	nonce   uint64
 }
 
+// countNonce adds delta to the number of pending transactions that may still use p's nonce. A transaction that was
+// rejected for a reason other than its nonce does not count, so the transactions behind it are refused at once instead
+// of being forwarded again. The caller holds the lock.
+func (t *Tracker) countNonce(p *pending, delta int) {
+	if p.rejection != nil && p.rejection.Err.Kind != chain.BadNonce {
+		return
+	}
+	nonce := accountNonce{p.tx.Sender(), p.tx.Nonce()}
+	if t.nonces[nonce] += delta; t.nonces[nonce] == 0 {
+		delete(t.nonces, nonce)
+	}
+}
+
 // overtook reports whether r rejects a forwarded transaction only because it reached the leader before earlier ones.
 // Then the client has left no gap: the missing nonces have been used since, or the first and the last of them are
 // pending here. Messages overtake each other, and a forwarded transaction that is sent again follows later ones.
@@ -133,10 +157,9 @@ func (t *Tracker) resubmit(p *pending) {
 // discardRejection forgets the newest attempt and its rejection, so the next sweep queues a new attempt. The
 // caller holds the lock.
 func (t *Tracker) discardRejection(p *pending) {
-	p.rejection = nil
+	t.setRejection(p, nil)
 	p.term = 0
 	p.number = 0
-	delete(t.rejected, p.tx.Hash())
 }
 
 // askAgainAfter is the pause after a question that no member could answer.

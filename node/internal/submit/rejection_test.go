@@ -264,7 +264,10 @@ func TestRejectionOfAnAttemptThatOvertook(t *testing.T) {
 		pending []uint64 // nonces besides 3, which the leader rejects while it expects 0
 		final   uint64   // nonces that are used before the rejection arrives
 		gap     bool
+		// firstRejected means that the application has rejected nonce 0, on a block that is not final yet.
+		firstRejected bool
 	}{
+		"the first is rejected":        {pending: []uint64{0, 1, 2}, firstRejected: true, gap: true},
 		"all earlier ones are pending": {pending: []uint64{0, 1, 2}},
 		"some are final since":         {pending: []uint64{0, 1, 2}, final: 2},
 		"all are final since":          {final: 3},
@@ -276,7 +279,12 @@ func TestRejectionOfAnAttemptThatOvertook(t *testing.T) {
 			b := newBench(t)
 			b.lead("node1", 1)
 			for _, nonce := range c.pending {
-				b.submit(0, nonce)
+				if earlier := b.submit(0, nonce); nonce == 0 && c.firstRejected {
+					r := b.rejection(earlier)
+					r.DecidedOn.Height++
+					b.ReceiveRejection(r)
+					b.wantOpen(earlier)
+				}
 			}
 			p := b.submit(0, 3)
 			r := b.rejection(p)

@@ -96,7 +96,7 @@ type Tracker struct {
 
 	mu       sync.Mutex
 	pending  map[block.Hash]*pending
-	nonces   map[accountNonce]int    // the number of pending transactions with each nonce
+	nonces   map[accountNonce]int    // the number of pending transactions that may use each nonce
 	bytes    int64                   // of all in pending
 	rejected map[block.Hash]*pending // rejected on a state that is not final yet
 	queue    []*pending              // to be sent to a leader
@@ -273,14 +273,14 @@ func (t *Tracker) LeaderChanged(v *replication.View) {
 		t.session.ctx, t.session.end = context.WithCancel(t.ctx)
 	}
 	t.term = v.Term
-	for h, p := range t.pending {
+	for _, p := range t.pending {
 		if p.term == v.Term && p.term != 0 {
 			continue
 		}
 		// A rejection by an earlier leader does not count any more. The block that it was decided on may be lost, and
 		// on an idle chain no other block would ever reach its height.
-		p.number, p.rejection = 0, nil
-		delete(t.rejected, h)
+		p.number = 0
+		t.setRejection(p, nil)
 		if !p.forwarding {
 			t.enqueue(p)
 		}

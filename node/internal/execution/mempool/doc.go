@@ -11,11 +11,12 @@
 //	b, next, results, err := executor.Build(state, spec, txs)
 //	p.Charge(txs, work)
 //	over := p.Resolve(txs, results)              // or p.Return(txs) if no block was built
+//	behind := p.DropBehind(tx)                   // for each rejected transaction
 //
 //	late := p.Expire(now)                        // at p.NextExpiry
 //
-// The caller answers the senders: according to the results, and with an error for the transactions in displaced, over
-// and late.
+// The caller answers the senders: according to the results, and with an error for the transactions in displaced, over,
+// behind and late.
 //
 // # States of a transaction
 //

@@ -391,3 +391,18 @@ func TestReadyLen(t *testing.T) {
 	p.Return(taken)
 	want(1)
 }
+
+func TestDropBehind(t *testing.T) {
+	b := newBench(t, 2)
+	p := New(settings.Default().Limits, nil)
+	rejected, rival := b.pay(0, 1), b.tx(0, 1, 2, 0)
+	lower, ready, waiting, otherAccount := b.pay(0, 0), b.pay(0, 2), b.pay(0, 5), b.pay(1, 2)
+	add(t, p, 0, waiting)
+	b.build(p, 0)
+	add(t, p, 0, lower, rival, ready, otherAccount)
+	wantTxs(t, "dropped although a rival can use the nonce", p.DropBehind(rejected))
+	p.Drop(rival.Hash())
+	wantTxs(t, "dropped", p.DropBehind(rejected), ready, waiting)
+	check(t, p)
+	wantTxs(t, "left", p.Take(10, 1<<20), lower, otherAccount)
+}
