@@ -26,9 +26,9 @@ import (
 // version begins.
 //
 // section is Config.AppSection. send signs one transaction with the key Config.AppKey, and returns when it is final.
-// Its messages are encoded by [chain.EncodeMessage]. The errors are those of [client.Sender.Send]: after
-// [client.ErrUnknownOutcome] the transaction may still become final, and the next call first finds out. [ReadState]
-// reads the state.
+// Its messages are encoded by [chain.EncodeMessage]. The errors are those of [client.NodeSender.Send]. After
+// [client.ErrUnknownOutcome] the transaction may still become final, and the next leader may send the same messages, so
+// the handlers must reject duplicates. [ReadState] reads the state.
 type Worker interface {
 	Work(ctx context.Context, section json.RawMessage,
 		send func(ctx context.Context, messages ...any) (api.Receipt, error)) error
@@ -80,7 +80,7 @@ type worker struct {
 	section json.RawMessage
 	log     zerolog.Logger
 	retry   time.Duration
-	sender  *client.Sender // nil without keys.app
+	sender  *client.NodeSender // nil without keys.app
 
 	node workNode
 	poll time.Duration // how often the version is checked

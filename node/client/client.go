@@ -27,9 +27,9 @@ var (
 	// It may or may not become final. Submit the same transaction again to get the result. It is also returned when,
 	// after such an attempt, a node refuses the request without a look at the transaction, as with bad_token.
 	ErrUnknownOutcome = errors.New("the outcome of the transaction is unknown: submit the same transaction again")
-	// ErrEarlierAttempt is joined to an [*APIError] (rejected, bad_nonce, bad_signature, malformed or wrong_chain) when
+	// ErrEarlierAttempt is joined to an [*APIError] that refuses a transaction, such as rejected or bad_nonce, when
 	// another node, which did not answer, may still have the transaction. That copy could still be executed, until its
-	// nonce is used or its max_height has passed.
+	// nonce is used or its max_height has passed. A [Sender] cancels the copy instead of returning this error.
 	ErrEarlierAttempt = errors.New("a node that did not answer may still hold the transaction")
 )
 

@@ -170,13 +170,13 @@ func TestSubmitRefusals(t *testing.T) {
 func TestSubmitEarlierAttempt(t *testing.T) {
 	tx := block.SignTx(key(1), []byte("{}"))
 	for name, ill := range map[string]http.HandlerFunc{"hangs": hang, "dies": die} {
-		for code, want := range map[api.Code]bool{
-			api.CodeRejected: true, api.CodeBadNonce: true,
-			api.CodeMalformed: true, api.CodeWrongChain: true, api.CodeBadSignature: true, api.CodeTooLarge: false,
+		for _, code := range []api.Code{
+			api.CodeRejected, api.CodeBadNonce, api.CodeMalformed, api.CodeWrongChain, api.CodeBadSignature,
+			api.CodeTooLarge,
 		} {
 			c := newClient(t, hedged, newNode(t, ill).url, newNode(t, refuse(422, code)).url)
 			_, err := c.Submit(within(t, 10*time.Second), tx)
-			if !client.IsCode(err, code) || errors.Is(err, client.ErrEarlierAttempt) != want {
+			if !client.IsCode(err, code) || !errors.Is(err, client.ErrEarlierAttempt) {
 				t.Errorf("%s, then %s: %v", name, code, err)
 			}
 		}

@@ -25,10 +25,13 @@
 // its transactions are decided, so a transaction whose nonce is too high can delay the others by 2 s.
 // [Client.SubmitAll] sends its transactions in their order, and shares no request with other calls.
 //
-// # Nonces
+// # Payments
 //
-// A [Sender] counts the nonces of one account. It sends nothing new while the outcome of a transaction is unknown.
-// It signs messages again only after bad_nonce, which proves that they were not executed, and never after receipt_gone.
+// Most programs should use a [Sender] instead of Submit. It assigns the nonces of one account, sends concurrent calls
+// as a batch, and gives each call one of three results: a receipt, a final rejection ([ErrRejected]), or an
+// [*UnknownOutcomeError] that [Sender.Resume] can settle later. With a [Hook], a service stores each transaction before
+// it is sent, and so pays exactly once even if it crashes or runs as several copies. The section "Make a payment
+// exactly once" in node/docs/API.md shows a complete service.
 //
 // # Trust
 //

@@ -38,21 +38,14 @@ func (c *Client) DryRun(ctx context.Context, tx *block.Tx) (DryRun, error) {
 
 // DryRun is [Client.DryRun] for messages, with the account's next nonce.
 func (s *Sender) DryRun(ctx context.Context, messages ...json.RawMessage) (DryRun, error) {
-	id, err := AccountOf(s.key)
+	draft, err := nextDraft(ctx, s.queue.client, s.queue.key)
 	if err != nil {
 		return DryRun{}, err
 	}
-	chain, err := s.backend.Chain(ctx)
-	if err != nil {
-		return DryRun{}, fmt.Errorf("read chain: %w", err)
-	}
-	account, err := s.backend.Account(ctx, id)
-	if err != nil {
-		return DryRun{}, fmt.Errorf("read nonce: %w", err)
-	}
-	tx, err := Build(chain, s.key, account.Nonce, 0, messages...)
+	draft.Messages = messages
+	tx, err := draft.signSalted(s.queue.key) // the salt counts towards fees that depend on the size
 	if err != nil {
 		return DryRun{}, err
 	}
-	return s.backend.DryRun(ctx, tx)
+	return s.queue.client.DryRun(ctx, tx)
 }

@@ -88,6 +88,9 @@ func anyNode[T any](
 			if r.onResult(got) {
 				return r.conclude(got, cancel)
 			}
+			if last, ok := ctx.Value(lastFailureKey{}).(*lastFailure); ok && ctx.Err() == nil {
+				last.set(r.last)
+			}
 		}
 	}
 	// The attempts end with ctx. One of them may still have a final answer.
@@ -96,7 +99,7 @@ func anyNode[T any](
 			return r.conclude(got, cancel)
 		}
 	}
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+	if errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		// Otherwise a caller whose deadlines are shorter than the hedge would only ever ask the same silent node.
 		first := uint64(r.targets[0].index)
 		c.next.CompareAndSwap(first, (first+1)%uint64(len(c.urls)))
@@ -247,16 +250,16 @@ func markEarlierAttempt(err error, elsewhere bool) error {
 func rejectsCopy(err error) bool {
 	return IsCode(err, api.CodeRejected) || IsCode(err, api.CodeBadNonce) ||
 		IsCode(err, api.CodeMalformed) || // it may be valid for the next version of the application
+		IsCode(err, api.CodeTooLarge) || // another node may have a higher limit
 		IsCode(err, api.CodeBadSignature) || // the keys of an account can change
 		IsCode(err, api.CodeWrongChain) // one of the addresses may belong to another cluster
 }
 
 // refusesRequest reports whether err is a final answer that a node gave without a look at the transaction, for example
 // for the token or the host name. That says nothing about another attempt. A code that this client does not know counts
-// as such an answer. too_large does not, because all nodes are taken to have the same limit.
+// as such an answer.
 func refusesRequest(err error) bool {
-	return err != nil && classify(err) == final &&
-		!rejectsCopy(err) && !IsCode(err, api.CodeTooLarge) && !IsCode(err, api.CodeReceiptGone)
+	return err != nil && classify(err) == final && !rejectsCopy(err) && !IsCode(err, api.CodeReceiptGone)
 }
 
 // timeoutError returns the error for a request that had no final answer when ctx ended. last is the error of the last

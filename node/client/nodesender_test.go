@@ -15,8 +15,6 @@ import (
 
 // ownNode is the node around a sender. It gives prepared answers, and executes nothing.
 type ownNode struct {
-	client.Backend // for DryRun, which is not called
-
 	nonce     uint64 // of the account
 	answers   []error
 	submitted []uint64 // the nonces
@@ -35,6 +33,9 @@ func (n *ownNode) Submit(_ context.Context, tx *block.Tx) (api.Receipt, error) {
 	}
 	err := n.answers[len(n.submitted)]
 	n.submitted = append(n.submitted, payload.Nonce)
+	if refusal, ok := errors.AsType[*api.Error](err); ok && refusal.ExpectedNonce != nil {
+		n.nonce = *refusal.ExpectedNonce
+	}
 	return api.Receipt{Hash: tx.Hash()}, err
 }
 
@@ -46,19 +47,15 @@ func TestNodeSender(t *testing.T) {
 		results []error // of the calls
 		nonces  []uint64
 	}{
-		"a used nonce is replaced": {[]error{api.BadNonce(3), nil}, []error{nil}, []uint64{0, 3}},
-		"an unknown outcome is resolved first": {
-			[]error{api.UnknownOutcome(), context.Canceled, api.NoLeader(0), nil, nil},
+		"a dead transaction is signed again": {[]error{api.BadNonce(3), nil}, []error{nil}, []uint64{0, 3}},
+		"each call makes one attempt": {
+			[]error{api.UnknownOutcome(), context.Canceled, api.NoLeader(0), nil},
 			[]error{unknown, unknown, client.ErrUnavailable, nil},
-			[]uint64{0, 0, 0, 0, 0},
+			[]uint64{0, 0, 0, 0},
 		},
-		"nothing is signed again after receipt_gone": {
-			[]error{gone, api.UnknownOutcome(), gone, nil}, []error{gone, unknown, gone, nil}, []uint64{0, 0, 0, 0},
-		},
-		"an unanswered attempt is reported": {
-			[]error{api.UnknownOutcome(), rejected, rejected},
-			[]error{unknown, client.ErrEarlierAttempt},
-			[]uint64{0, 0, 0},
+		"nothing is signed again after receipt_gone": {[]error{gone}, []error{unknown}, []uint64{0}},
+		"a rejection sends no no-op": {
+			[]error{api.UnknownOutcome(), rejected}, []error{unknown, client.ErrRejected}, []uint64{0, 0},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -76,16 +73,18 @@ func TestNodeSender(t *testing.T) {
 	}
 }
 
-// Another node has sent the same message with the next nonce. The sender must not sign that transaction again.
-func TestNodeSenderReadsEachNonce(t *testing.T) {
-	n := &ownNode{answers: []error{nil, nil}}
-	s := client.NewNodeSender(n, key(2))
-	for _, n.nonce = range []uint64{0, 2} {
-		if _, err := s.Send(t.Context(), json.RawMessage(`{"type":"tick"}`)); err != nil {
+// The same code on two nodes may read the same nonce. Neither may get the receipt of the other's transaction.
+func TestNodeSendersSignDifferentTransactions(t *testing.T) {
+	var hashes [2]block.Hash
+	for i := range hashes {
+		s := client.NewNodeSender(&ownNode{answers: []error{nil}}, key(2))
+		receipt, err := s.Send(t.Context(), json.RawMessage(`{"type":"tick"}`))
+		if err != nil {
 			t.Fatal(err)
 		}
+		hashes[i] = receipt.Hash
 	}
-	if !slices.Equal(n.submitted, []uint64{0, 2}) {
-		t.Errorf("submitted the nonces %v", n.submitted)
+	if hashes[0] == hashes[1] {
+		t.Errorf("both senders signed transaction %s", hashes[0])
 	}
 }

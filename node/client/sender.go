@@ -2,75 +2,76 @@ package client
 
 import (
 	"context"
-	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
-	"slices"
+	"sync"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 )
 
-// Sender sends transactions of one account one after the other and counts their nonces. Make one with
-// [Client.NewSender]. It is safe for concurrent use. A call that waits for another one returns when its context ends.
+// ErrRejected marks a sender's final rejection: the transaction was not executed, and no node will execute it. The
+// error also wraps the [*APIError] with the reason, whose AppCode is the application's own code.
+var ErrRejected = errors.New("the transaction was not executed")
+
+// UnknownOutcomeError is returned by a sender when a signed transaction may have been executed, or may still be. Pass
+// Tx to [Sender.Resume]. Do not send the messages again, because both transactions could be executed.
 //
-// If other programs use the same key, Sender continues with the account's new nonce. On a cluster without old receipts
-// the call that meets a used nonce fails with receipt_gone first.
+// It matches [ErrUnknownOutcome], and the context's error if the context ended. It deliberately does not unwrap to
+// Reason, so that a refusal in Reason cannot be mistaken for the outcome of the transaction.
+type UnknownOutcomeError struct {
+	// Tx is the latest transaction that the call has signed.
+	Tx *block.Tx
+	// Reason says why the sender stopped. With the code receipt_gone, the nodes no longer know which transaction used
+	// the nonce, so resuming does not help: look at the application's state or at an export of the blocks.
+	Reason error
+}
+
+func (e *UnknownOutcomeError) Error() string {
+	return fmt.Sprintf("the outcome of transaction %s is unknown: %v", e.Tx.Hash(), e.Reason)
+}
+
+// Is supports [errors.Is].
+func (e *UnknownOutcomeError) Is(target error) bool {
+	ended := target == context.Canceled || target == context.DeadlineExceeded
+	return target == ErrUnknownOutcome || ended && errors.Is(e.Reason, target)
+}
+
+// Hook stores a call's next transaction before the sender sends it. previous is nil for the first transaction of
+// [Sender.Send]. Otherwise it is the transaction that next replaces, because a different transaction has used its
+// nonce.
+//
+// The hook must be a durable compare-and-swap: it stores next only if the order is still open and still holds previous,
+// and fails otherwise. That stops two copies of a service from both signing the same order. Record a rejection under
+// the same condition, that is, only if the order still holds the last transaction of your call.
+//
+// If the hook fails, next is not sent and the call returns the error. That says nothing about the order, because the
+// write may have been committed, or another copy may have taken over. Read the order again and resume it.
+//
+// The hook runs on the goroutine of the call, with its context. The hooks of one sender run one at a time, so a slow
+// hook delays all calls, and a hook must not call the sender.
+type Hook func(ctx context.Context, previous, next *block.Tx) error
+
+// Sender sends the transactions of one account and assigns their nonces. Create it with [Client.NewSender], and share
+// it between goroutines: concurrent calls go out as one batch, and a rejection does not affect the other calls.
+//
+// Each call signs its own transaction, with a random salt. Several processes can share an account. If another
+// transaction takes a call's nonce, the call signs its messages again, but only once it has proof that its own
+// transaction can never be executed.
 type Sender struct {
-	backend Backend
-	key     PrivateKey
-	// rereads is true if each call of Send reads the nonce again, see [NewNodeSender].
-	rereads bool
-
-	sem chan struct{} // held while a transaction is sent; guards the fields below
-
-	next    uint64
-	known   bool      // next is valid
-	pending *block.Tx // transaction with an unknown outcome, or nil
-	// unanswered has the transactions since the last receipt of which an attempt was never answered. The same
-	// messages with the same nonce are the same transaction, so Send can repeat one that is no longer pending.
-	unanswered []block.Hash
+	queue *sendQueue
+	hook  Hook
 }
 
-// NewSender returns a sender for key's account on the chain of [Client.Chain]. The first transaction reads the
-// account's nonce.
+// NewSender returns a sender for key's account on the chain of [Client.Chain].
 func (c *Client) NewSender(key PrivateKey) *Sender {
-	return &Sender{backend: c, key: key, sem: make(chan struct{}, 1)}
+	return &Sender{queue: &sendQueue{client: c, key: key}}
 }
 
-// Backend has the methods of [Client] that a [Sender] uses.
-type Backend interface {
-	Chain(ctx context.Context) (Chain, error)
-	Account(ctx context.Context, pub ed25519.PublicKey) (Account, error)
-	Submit(ctx context.Context, tx *block.Tx) (Receipt, error)
-	DryRun(ctx context.Context, tx *block.Tx) (DryRun, error)
-}
-
-// NewNodeSender returns a sender for code that runs inside a node, without the HTTP API. node.Submit makes one attempt,
-// and returns the API's error as an [*APIError].
-//
-// The sender reads the nonce before each transaction, because the same code uses the same key on the other nodes. With
-// an outdated nonce it could sign a transaction that another node has sent already, and would take the old receipt for
-// a new one.
-func NewNodeSender(node Backend, key PrivateKey) *Sender {
-	return &Sender{backend: singleAttempt{node}, key: key, rereads: true, sem: make(chan struct{}, 1)}
-}
-
-// singleAttempt gives the errors of one attempt the meanings of [Client.Submit].
-type singleAttempt struct{ Backend }
-
-func (s singleAttempt) Submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
-	receipt, err := s.Backend.Submit(ctx, tx)
-	switch classify(err) {
-	case notProposed:
-		err = fmt.Errorf("%w: %w", ErrUnavailable, err)
-	case unknown:
-		err = fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
-	case final:
-	}
-	return receipt, err
+// WithHook returns a sender whose calls use hook. It shares its batches with s and is cheap, so create it for each
+// order.
+func (s *Sender) WithHook(hook Hook) *Sender {
+	return &Sender{queue: s.queue, hook: hook}
 }
 
 // Transfer sends transfers as one transaction. The errors are those of [Sender.Send].
@@ -82,150 +83,140 @@ func (s *Sender) Transfer(ctx context.Context, transfers ...Transfer) (Receipt, 
 	return s.Send(ctx, messages...)
 }
 
-// Send sends messages as one transaction and returns when it is final.
+// Send sends messages as one transaction and returns its receipt when it is final. The errors are:
 //
-// After [ErrUnknownOutcome] the sender keeps the transaction. The next call, or [Sender.Resolve], first determines its
-// outcome. Sending the messages again in another way could execute them twice.
+//   - [ErrRejected]: the rejection is final.
+//   - [*UnknownOutcomeError]: the transaction may have been executed, or may still be.
+//   - The error of the [Hook].
+//   - Any other error, such as [ErrUnavailable] or [ErrBadMessage]: nothing was executed, and nothing will be.
 //
-// After the code receipt_gone the transaction may have been executed, and the cluster cannot find that out any more.
-// Look at the state or at an archive before you send the messages again. The sender drops the transaction.
-//
-// After any other error the messages were not executed and never will be, except as [ErrEarlierAttempt] describes; the
-// sender's next transaction uses the same nonce and excludes that too.
+// If an attempt went unanswered, or a hook has stored the transaction, a copy of it may still reach the cluster. Send
+// then consumes the nonce with a no-op, which pays the application's fee, before it reports a rejection. If the no-op
+// is refused too, the outcome is unknown. In all other cases Send reports the rejection at once. No node retains that
+// transaction, but whoever has recorded its bytes could submit them again until the account uses the nonce.
 func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (Receipt, error) {
-	if err := s.lock(ctx); err != nil {
-		return Receipt{}, err
-	}
-	defer s.unlock()
-	if s.pending != nil {
-		// Only the outcome matters here. A rejection also frees the nonce.
-		earlier := s.pending
-		if _, err := s.submit(ctx, earlier); s.pending != nil || IsCode(err, api.CodeReceiptGone) {
-			return Receipt{}, fmt.Errorf("earlier transaction %s: %w: %w", earlier.Hash(), errHeldBack, err)
-		}
-	}
-	chain, err := s.backend.Chain(ctx)
+	return s.run(ctx, newSendCall(Draft{Messages: messages}, nil))
+}
+
+// Resume settles a transaction from an [*UnknownOutcomeError] or a [Hook], in this process or a later one. It sends the
+// same bytes, fills any missing lower nonces with no-ops, and continues like [Sender.Send]. Resume all open
+// transactions of an account concurrently or in nonce order, so that the no-ops do not cancel each other's orders.
+//
+// If a different transaction has used the nonce, Resume signs the messages again, and the new transaction replaces tx.
+// Without a hook, nothing records that replacement. So never resume the same transaction twice without a hook: continue
+// with the transaction in the latest error.
+//
+// Resume returns [ErrBadMessage] unless the sender's keys have signed tx. That says nothing about the outcome of tx.
+func (s *Sender) Resume(ctx context.Context, tx *block.Tx) (Receipt, error) {
+	draft, err := draftOf(tx, s.queue.key)
 	if err != nil {
-		return Receipt{}, fmt.Errorf("read chain: %w", err)
+		return Receipt{}, fmt.Errorf("resume: %w", err)
 	}
-	if s.rereads {
-		s.known = false
+	return s.run(ctx, newSendCall(draft, tx))
+}
+
+// sendCall is one call of Send or Resume. The caller's goroutine signs, and the queue's goroutine does the rest.
+type sendCall struct {
+	// The caller's goroutine writes these fields only between a receive from turn and a send on signed.
+	draft  Draft
+	tx     *block.Tx // nil until the call has signed
+	stored bool      // tx exists outside this call, because a hook has stored it or it was resumed
+
+	turn   chan Draft // the queue asks the call to sign, with this chain and nonce
+	signed chan struct{}
+
+	once    sync.Once
+	done    chan struct{} // closed when the fields below are set
+	receipt Receipt
+	err     error
+	// undecided means that err does not settle tx.
+	undecided bool
+}
+
+func newSendCall(draft Draft, tx *block.Tx) *sendCall {
+	return &sendCall{
+		draft: draft, tx: tx, stored: tx != nil,
+		turn: make(chan Draft), signed: make(chan struct{}, 1), done: make(chan struct{}),
+	}
+}
+
+// run queues a call and waits for its result.
+func (s *Sender) run(ctx context.Context, c *sendCall) (Receipt, error) {
+	defer c.giveUp(context.Canceled) // if the hook panics, the queue must not wait for this call
+	if ctx.Err() == nil {
+		s.queue.add(c) //nolint:contextcheck // a batch belongs to no single call, and ends with its last call
 	}
 	for {
-		if !s.known {
-			id, err := AccountOf(s.key)
-			if err != nil {
+		select {
+		case next := <-c.turn:
+			if ctx.Err() != nil {
+				continue
+			}
+			if err := s.sign(ctx, c, next); err != nil {
 				return Receipt{}, err
 			}
-			account, err := s.backend.Account(ctx, id)
-			if err != nil {
-				return Receipt{}, fmt.Errorf("read nonce: %w", err)
+			c.signed <- struct{}{}
+		case <-ctx.Done():
+			reason := ctx.Err()
+			if c.tx == nil {
+				reason = fmt.Errorf("%w: %w", ErrUnavailable, reason)
 			}
-			s.next, s.known = account.Nonce, true
-		}
-		tx, err := Build(chain, s.key, s.next, 0, messages...)
-		if err != nil {
-			return Receipt{}, err
-		}
-		nonce := s.next
-		receipt, err := s.submit(ctx, tx)
-		// Only if another transaction has used the nonce is it certain that tx will never be executed. Then the
-		// messages may be signed again.
-		if IsCode(err, api.CodeBadNonce) && s.known && s.next > nonce {
-			continue
-		}
-		if slices.Contains(s.unanswered, tx.Hash()) && errors.Is(err, ErrUnavailable) {
-			s.pending = tx
-			err = unknownIfUnavailable(ctx, err)
-		}
-		return receipt, err
-	}
-}
-
-// errHeldBack is returned for a transaction that was not sent because an earlier one has an unknown outcome.
-var errHeldBack = errors.New("its outcome is unknown, so the new transaction was not sent")
-
-// Pending returns the transaction with an unknown outcome, or nil.
-func (s *Sender) Pending(ctx context.Context) (*block.Tx, error) {
-	if err := s.lock(ctx); err != nil {
-		return nil, err
-	}
-	defer s.unlock()
-	return s.pending, nil
-}
-
-// Resolve submits the pending transaction again and returns its result. [ErrEarlierAttempt] is joined to a rejection,
-// because the first attempt was never answered. Without a pending transaction Resolve returns a zero receipt and no
-// error.
-func (s *Sender) Resolve(ctx context.Context) (Receipt, error) {
-	if err := s.lock(ctx); err != nil {
-		return Receipt{}, err
-	}
-	defer s.unlock()
-	if s.pending == nil {
-		return Receipt{}, nil
-	}
-	receipt, err := s.submit(ctx, s.pending)
-	return receipt, unknownIfUnavailable(ctx, err)
-}
-
-// submit sends tx, which has nonce s.next, and updates the sender's state.
-func (s *Sender) submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
-	receipt, err := s.backend.Submit(ctx, tx)
-	switch {
-	case tx == s.pending && (IsCode(err, api.CodeMalformed) || IsCode(err, api.CodeWrongChain)):
-		// A node that cannot read the transaction does not know whether an earlier version has executed it.
-		err = &APIError{Status: http.StatusGone, Code: api.CodeReceiptGone, Message: err.Error()}
-	case slices.Contains(s.unanswered, tx.Hash()):
-		err = markEarlierAttempt(err, !errors.Is(err, ErrEarlierAttempt))
-	case errors.Is(err, ErrUnknownOutcome), errors.Is(err, ErrEarlierAttempt):
-		s.unanswered = append(s.unanswered, tx.Hash())
-	}
-	var answer *APIError
-	switch {
-	case err == nil:
-		s.pending = nil
-		s.unanswered = nil
-		s.next++
-	case errors.Is(err, ErrUnknownOutcome):
-		s.pending = tx
-	case errors.Is(err, ErrUnavailable):
-		// Nothing was proposed. A transaction that was pending before remains pending.
-	case errors.As(err, &answer):
-		s.pending = nil
-		if answer.Code == api.CodeReceiptGone {
-			s.known = false
-		}
-		if answer.Code == api.CodeBadNonce {
-			s.known = answer.ExpectedNonce != nil && *answer.ExpectedNonce > s.next
-			if s.known {
-				s.next = *answer.ExpectedNonce
+			if last := s.queue.last.get(); last != nil {
+				reason = fmt.Errorf("%w; last: %w", reason, last)
 			}
+			c.giveUp(reason)
+			return c.result()
+		case <-c.done:
+			return c.result()
 		}
 	}
-	return receipt, err
 }
 
-// unknownIfUnavailable corrects the error of a submission that follows an unanswered one. [ErrUnavailable] would
-// promise that the transaction was never proposed.
-func unknownIfUnavailable(ctx context.Context, err error) error {
-	if !errors.Is(err, ErrUnavailable) {
+// sign gives a call a new transaction with the chain and nonce of next.
+func (s *Sender) sign(ctx context.Context, c *sendCall, next Draft) error {
+	next.MaxHeight, next.Messages = c.draft.MaxHeight, c.draft.Messages
+	tx, err := next.signSalted(s.queue.key)
+	if err != nil {
 		return err
 	}
-	last := errors.New(err.Error()) // the result must not match ErrUnavailable
-	if ctx.Err() == nil {
-		return fmt.Errorf("%w: %w", ErrUnknownOutcome, last)
+	if s.hook != nil {
+		if err := s.hook(ctx, c.tx, tx); err != nil {
+			return fmt.Errorf("store the transaction: %w", err)
+		}
 	}
-	return timeoutError(ctx.Err(), true, last)
+	c.draft, c.tx, c.stored = next, tx, s.hook != nil
+	return nil
 }
 
-func (s *Sender) lock(ctx context.Context) error {
+// finish ends the call with a result that settles its transaction. Only the first result counts.
+func (c *sendCall) finish(receipt Receipt, err error) {
+	c.once.Do(func() {
+		c.receipt, c.err = receipt, err
+		close(c.done)
+	})
+}
+
+// giveUp ends the call without settling its transaction, if it has signed one.
+func (c *sendCall) giveUp(reason error) {
+	c.once.Do(func() {
+		c.err, c.undecided = reason, true
+		close(c.done)
+	})
+}
+
+func (c *sendCall) ended() bool {
 	select {
-	case s.sem <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("%w: waiting for another transaction of the account: %w", ErrUnavailable, ctx.Err())
+	case <-c.done:
+		return true
+	default:
+		return false
 	}
 }
 
-func (s *Sender) unlock() { <-s.sem }
+// result returns the result of a call that has ended.
+func (c *sendCall) result() (Receipt, error) {
+	if c.undecided && c.tx != nil {
+		return Receipt{}, &UnknownOutcomeError{Tx: c.tx, Reason: c.err}
+	}
+	return c.receipt, c.err
+}

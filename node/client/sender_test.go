@@ -2,13 +2,14 @@ package client_test
 
 import (
 	"context"
-	"crypto/ed25519"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
+	"strconv"
+	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -16,302 +17,445 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// ledger is a fake cluster that executes the transactions of one account once and in order.
-type ledger struct {
-	mu       sync.Mutex
-	executed []block.Hash // by nonce
-	reject   bool         // reject everything new
-	mute     func(w http.ResponseWriter, r *http.Request)
-	lose     bool // transactions without an answer are executed nevertheless
+const overdraft = 1_000_000
+
+func pay(amount int) client.Transfer {
+	return client.Transfer{To: pub(2), Amount: strconv.Itoa(amount)}
 }
 
-func (l *ledger) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if r.URL.Path == "/v1/blocks/0" {
-		answer(w, 200, genesisBlock("c"))
-		return
-	}
-	if r.Method == http.MethodGet {
-		answer(w, 200, api.Account{Nonce: uint64(len(l.executed))})
-		return
-	}
-	var req api.TxRequest
-	var p struct{ Nonce uint64 }
-	if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
-		panic(err)
-	}
-	if err := json.Unmarshal([]byte(req.Payload), &p); err != nil {
-		panic(err)
-	}
-	if l.mute != nil && !l.lose {
-		l.mute(w, r)
-		return
-	}
-	hash := (&block.Tx{Payload: []byte(req.Payload)}).Hash()
-	next := uint64(len(l.executed))
-	switch {
-	case p.Nonce < next && l.executed[p.Nonce] == hash:
-	case p.Nonce != next:
-		answer(w, 409, (&api.Error{Code: api.CodeBadNonce, Message: "m", ExpectedNonce: &next}).Body())
-		return
-	case l.reject:
-		answer(w, 422, (&api.Error{Code: api.CodeRejected, Message: "overspend"}).Body())
-		return
-	default:
-		l.executed = append(l.executed, hash)
-	}
-	if l.mute != nil {
-		l.mute(w, r)
-		return
-	}
-	answer(w, 200, api.Receipt{Hash: hash, Height: block.Height(p.Nonce + 1)})
-}
-
-func (l *ledger) set(change func()) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	change()
-}
-
-func (l *ledger) count() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.executed)
-}
-
-func newSender(t *testing.T, change func(*client.Options)) (*ledger, *client.Sender, *client.Client) {
-	t.Helper()
-	l := new(ledger)
-	c := newClient(t, change, newNode(t, l.ServeHTTP).url)
-	return l, c.NewSender(key(1)), c
-}
-
-// doubt makes the ledger cancel the caller's context and close the connection when it receives a transaction.
-func (l *ledger) doubt(t *testing.T, executed bool) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithCancel(within(t, 10*time.Second))
-	l.set(func() {
-		l.lose = executed
-		l.mute = func(w http.ResponseWriter, r *http.Request) {
-			cancel()
-			die(w, r)
-		}
-	})
-	return ctx
-}
-
-func pay(amount string) client.Transfer { return client.Transfer{To: pub(2), Amount: amount} }
-
-func TestSenderCounts(t *testing.T) {
-	l, s, _ := newSender(t, nil)
-	ctx := within(t, 20*time.Second)
+// concurrently starts the calls in order, without waiting for their results in between.
+func concurrently(n int, call func(i int) (client.Receipt, error)) []client.Outcome {
+	outcomes := make([]client.Outcome, n)
 	var wg sync.WaitGroup
-	for i := range 20 {
-		wg.Go(func() {
-			if _, err := s.Transfer(ctx, pay(fmt.Sprint(i+1))); err != nil {
-				t.Error(err)
-			}
-		})
+	for i := range outcomes {
+		wg.Go(func() { outcomes[i].Receipt, outcomes[i].Err = call(i) })
+		synctest.Wait()
 	}
 	wg.Wait()
-	if l.count() != 20 {
-		t.Errorf("%d executed", l.count())
-	}
-	// A rejection uses no nonce.
-	l.set(func() { l.reject = true })
-	if _, err := s.Transfer(ctx, pay("1")); !client.IsCode(err, api.CodeRejected) {
-		t.Error(err)
-	}
-	l.set(func() { l.reject = false })
-	if receipt, err := s.Transfer(ctx, pay("1")); err != nil || receipt.Height != 21 {
-		t.Errorf("%+v %v", receipt, err)
-	}
-	if _, err := s.Transfer(ctx, pay("0")); !errors.Is(err, client.ErrBadMessage) {
-		t.Error(err)
-	}
+	return outcomes
 }
 
-// Two users of one key can both send.
-func TestSenderSharedKey(t *testing.T) {
-	l, s, c := newSender(t, nil)
-	ctx := within(t, 20*time.Second)
-	other := c.NewSender(key(1))
-	for i := range 5 {
-		if _, err := s.Transfer(ctx, pay(fmt.Sprint(2*i+1))); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := other.Transfer(ctx, pay(fmt.Sprint(2*i+2))); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if l.count() != 10 {
-		t.Errorf("%d executed", l.count())
-	}
-}
-
-// While an outcome is unknown, nothing new is sent. The outcome is then determined, and nothing is executed twice.
-func TestSenderUnknownOutcome(t *testing.T) {
-	for _, executed := range []bool{false, true} {
-		t.Run(fmt.Sprintf("executed %v", executed), func(t *testing.T) {
-			l, s, _ := newSender(t, nil)
-			if _, err := s.Transfer(within(t, 10*time.Second), pay("1")); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := s.Transfer(l.doubt(t, executed), pay("2")); !errors.Is(err, client.ErrUnknownOutcome) {
-				t.Fatal(err)
-			}
-			pending, err := s.Pending(t.Context())
-			if err != nil || pending == nil {
-				t.Fatal(pending, err)
-			}
-			if _, err := s.Transfer(l.doubt(t, executed), pay("3")); !errors.Is(err, client.ErrUnknownOutcome) {
-				t.Fatal(err)
-			}
-			if again, _ := s.Pending(t.Context()); again != pending {
-				t.Fatal("another transaction is pending now")
-			}
-			l.set(func() { l.mute = nil })
-			if receipt, err := s.Resolve(within(t, 10*time.Second)); err != nil || receipt.Hash != pending.Hash() {
-				t.Fatalf("%+v %v", receipt, err)
-			}
-			if receipt, err := s.Resolve(t.Context()); err != nil || receipt != (client.Receipt{}) {
-				t.Fatalf("nothing to resolve: %+v %v", receipt, err)
-			}
-			if receipt, err := s.Transfer(within(t, 10*time.Second), pay("4")); err != nil || receipt.Height != 3 ||
-				l.count() != 3 {
-				t.Errorf("%+v %v, %d executed", receipt, err, l.count())
-			}
-		})
-	}
-}
-
-// Send first determines the outcome of the earlier transaction.
-func TestSenderSettlesFirst(t *testing.T) {
-	l, s, _ := newSender(t, nil)
-	if _, err := s.Transfer(l.doubt(t, true), pay("1")); !errors.Is(err, client.ErrUnknownOutcome) {
-		t.Fatal(err)
-	}
-	l.set(func() { l.mute = nil })
-	receipt, err := s.Transfer(within(t, 10*time.Second), pay("2"))
-	if err != nil || receipt.Height != 2 || l.count() != 2 {
-		t.Errorf("%+v %v, %d executed", receipt, err, l.count())
-	}
-}
-
-// A transaction that was certainly not proposed is dropped.
-func TestSenderUnavailable(t *testing.T) {
-	l, s, _ := newSender(t, patient)
-	if _, err := s.Transfer(within(t, 10*time.Second), pay("1")); err != nil {
-		t.Fatal(err)
-	}
-	l.set(func() { l.mute = refuse(503, api.CodeNoLeader) })
-	if _, err := s.Transfer(within(t, 2*time.Second), pay("2")); !errors.Is(err, client.ErrUnavailable) {
-		t.Fatal(err)
-	}
-	if pending, err := s.Pending(t.Context()); pending != nil || err != nil {
-		t.Fatal(pending, err)
-	}
-	l.set(func() { l.mute = nil })
-	if receipt, err := s.Transfer(within(t, 10*time.Second), pay("3")); err != nil || receipt.Height != 2 {
-		t.Errorf("%+v %v", receipt, err)
-	}
-}
-
-func TestSenderTurn(t *testing.T) {
-	n := newNode(t, hang)
-	s := newClient(t, nil, n.url).NewSender(ed25519.NewKeyFromSeed(make([]byte, 32)))
-	var wg sync.WaitGroup
-	for range 3 {
-		wg.Go(func() {
-			if _, err := s.Transfer(within(t, 100*time.Millisecond), pay("1")); !errors.Is(err, client.ErrUnavailable) {
-				t.Error(err)
-			}
-		})
-	}
-	wg.Wait()
-}
-
-// The caller learns that the receipt of an earlier transaction is gone before anything new is signed.
-func TestSenderReportsGoneReceipt(t *testing.T) {
-	reportsGoneReceipt(t, http.StatusGone, api.CodeReceiptGone)
-	reportsGoneReceipt(t, http.StatusBadRequest, api.CodeMalformed) // after an upgrade
-}
-
-func reportsGoneReceipt(t *testing.T, status int, code api.Code) {
+func wantSeparateReceipts(t *testing.T, outcomes []client.Outcome) {
 	t.Helper()
-	l, s, _ := newSender(t, nil)
-	if _, err := s.Transfer(l.doubt(t, true), pay("1")); !errors.Is(err, client.ErrUnknownOutcome) {
-		t.Fatal(err)
-	}
-	l.set(func() { l.mute = refuse(status, code) })
-	if _, err := s.Transfer(t.Context(), pay("1")); !client.IsCode(err, api.CodeReceiptGone) || l.count() != 1 {
-		t.Fatalf("%d payments: %v", l.count(), err)
-	}
-	l.set(func() { l.mute = nil })
-	if _, err := s.Transfer(t.Context(), pay("1")); err != nil || l.count() != 2 {
-		t.Errorf("%d payments after a new one: %v", l.count(), err)
+	seen := map[block.Hash]bool{}
+	for i, o := range outcomes {
+		if o.Err != nil || seen[o.Receipt.Hash] {
+			t.Errorf("call %d: receipt %s was returned before: %v, error: %v", i, o.Receipt.Hash, seen[o.Receipt.Hash], o.Err)
+		}
+		seen[o.Receipt.Hash] = true
 	}
 }
 
-// An attempt without an answer may be executed until its nonce is used. No later error of that transaction hides this.
-func TestSenderReportsEarlierAttempt(t *testing.T) {
-	l, s, _ := newSender(t, patient)
-	if _, err := s.Transfer(l.doubt(t, false), pay("1")); !errors.Is(err, client.ErrUnknownOutcome) {
+func wantRejected(t *testing.T, err error, code api.Code) {
+	t.Helper()
+	if !errors.Is(err, client.ErrRejected) || !client.IsCode(err, code) || errors.Is(err, client.ErrEarlierAttempt) ||
+		errors.Is(err, client.ErrUnknownOutcome) {
+		t.Errorf("got %v, want a final rejection with the code %s", err, code)
+	}
+}
+
+// wantUnknown checks that err is an unknown outcome that cannot be mistaken for anything else.
+func wantUnknown(t *testing.T, err error) *client.UnknownOutcomeError {
+	t.Helper()
+	unknown, ok := errors.AsType[*client.UnknownOutcomeError](err)
+	_, isRefusal := errors.AsType[*client.APIError](err)
+	if !ok || isRefusal || !errors.Is(err, client.ErrUnknownOutcome) || errors.Is(err, client.ErrUnavailable) ||
+		errors.Is(err, client.ErrRejected) {
+		t.Fatalf("got %v, want only an unknown outcome", err)
+	}
+	return unknown
+}
+
+// order is a row in a service's database.
+type order struct {
+	mu sync.Mutex
+	tx *block.Tx
+}
+
+var errOrderChanged = errors.New("the order holds another transaction")
+
+func (o *order) swap(_ context.Context, previous, next *block.Tx) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.tx != previous {
+		return errOrderChanged
+	}
+	o.tx = next
+	return nil
+}
+
+func signedPayment(t *testing.T, signer client.PrivateKey, nonce uint64, maxHeight block.Height, amount int) *block.Tx {
+	t.Helper()
+	message, err := pay(amount).Message()
+	if err != nil {
 		t.Fatal(err)
 	}
-	ended, cancel := context.WithCancel(t.Context())
-	l.set(func() {
-		l.mute = func(w http.ResponseWriter, r *http.Request) {
-			refuse(503, api.CodeNoLeader)(w, r)
-			time.AfterFunc(50*time.Millisecond, cancel)
+	tx, err := client.Draft{
+		Chain: ledgerChain, Nonce: nonce, MaxHeight: maxHeight, Salt: "stored", Messages: []json.RawMessage{message},
+	}.Sign(signer)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return tx
+}
+
+// Two copies of a service read the same nonce and pay the same amount to the same shop.
+func TestEqualPaymentsStaySeparate(t *testing.T) {
+	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		copies := []*client.Sender{l.newSender(t), l.newSender(t)}
+		wantSeparateReceipts(t, concurrently(10, func(i int) (client.Receipt, error) {
+			return copies[i%2].Transfer(t.Context(), pay(5))
+		}))
+		l.fundAndReplay()
+		l.want(t, 10, 0)
+	})
+}
+
+func TestOverdraftInABatch(t *testing.T) {
+	const calls, rejectedCall = 200, 10
+	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		s := l.newSender(t)
+		outcomes := concurrently(calls, func(i int) (client.Receipt, error) {
+			if i == rejectedCall {
+				return s.Transfer(t.Context(), pay(overdraft))
+			}
+			return s.Transfer(t.Context(), pay(5))
+		})
+		wantRejected(t, outcomes[rejectedCall].Err, api.CodeRejected)
+		wantSeparateReceipts(t, append(outcomes[:rejectedCall], outcomes[rejectedCall+1:]...))
+		if l.posts != 3 {
+			t.Errorf("%d requests, want the first call, the batch, and the rest of the batch", l.posts)
+		}
+		l.fundAndReplay()
+		l.want(t, calls-1, 1)
+	})
+}
+
+func TestMoreCallsThanFitInABatch(t *testing.T) {
+	const calls = 2 * api.MaxList
+	withLedger(t, calls, func(t *testing.T, l *fakeLedger) {
+		s := l.newSender(t)
+		wantSeparateReceipts(t, concurrently(calls, func(int) (client.Receipt, error) {
+			return s.Transfer(t.Context(), pay(1))
+		}))
+		l.want(t, calls, 0)
+	})
+}
+
+func TestLoneRejectionCostsNothing(t *testing.T) {
+	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		_, err := l.newSender(t).Transfer(t.Context(), pay(overdraft))
+		wantRejected(t, err, api.CodeRejected)
+		synctest.Wait()
+		if len(l.received) != 1 {
+			t.Errorf("%d transactions were sent", len(l.received))
 		}
 	})
-	if _, err := s.Resolve(ended); !errors.Is(err, client.ErrUnknownOutcome) || errors.Is(err, client.ErrUnavailable) {
-		t.Errorf("Resolve without a leader: %v", err)
-	}
-	l.set(func() {
-		l.mute = nil
-		l.reject = true
-	})
-	rejected := func(what string, err error, earlier bool) {
+}
+
+// complications are the situations in which a copy of a rejected transaction may exist elsewhere.
+var complications = map[string]func(t *testing.T, l *fakeLedger) (client.Receipt, error){
+	"unanswered": func(t *testing.T, l *fakeLedger) (client.Receipt, error) {
 		t.Helper()
-		if !client.IsCode(err, api.CodeRejected) || errors.Is(err, client.ErrEarlierAttempt) != earlier {
-			t.Errorf("%s: %v", what, err)
-		}
-	}
-	_, err := s.Resolve(t.Context())
-	rejected("Resolve", err, true)
-	_, err = s.Transfer(t.Context(), pay("2"))
-	rejected("another payment", err, false)
-	_, err = s.Transfer(t.Context(), pay("1"))
-	rejected("the same payment", err, true)
-
-	l.set(func() { l.reject = false })
-	if _, err := s.Transfer(t.Context(), pay("3")); err != nil {
-		t.Fatal(err)
-	}
-	l.set(func() { l.reject = true })
-	_, err = s.Transfer(t.Context(), pay("1"))
-	rejected("the same payment with the next nonce", err, false)
+		l.dropRequests = 1
+		return l.newSender(t).Transfer(t.Context(), pay(overdraft))
+	},
+	"stored": func(t *testing.T, l *fakeLedger) (client.Receipt, error) {
+		t.Helper()
+		return l.newSender(t).WithHook(new(order).swap).Transfer(t.Context(), pay(overdraft))
+	},
+	"resumed": func(t *testing.T, l *fakeLedger) (client.Receipt, error) {
+		t.Helper()
+		return l.newSender(t).Resume(t.Context(), signedPayment(t, key(1), 0, 0, overdraft))
+	},
 }
 
-// A node that refuses the token or the host name knows nothing of an earlier attempt, which may have been executed.
-func TestRefusedTokenDecidesNothing(t *testing.T) {
-	l, s, _ := newSender(t, nil)
-	if _, err := s.Transfer(l.doubt(t, true), pay("1")); !errors.Is(err, client.ErrUnknownOutcome) {
-		t.Fatal(err)
+func TestRejectionIsFinal(t *testing.T) {
+	for name, payTooMuch := range complications {
+		t.Run(name, func(t *testing.T) {
+			withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+				_, err := payTooMuch(t, l)
+				wantRejected(t, err, api.CodeRejected)
+				l.fundAndReplay()
+				l.want(t, 0, 1)
+			})
+		})
+		t.Run(name+", and the original wins", func(t *testing.T) {
+			withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+				l.override = func(tx ledgerTx) *api.Error {
+					if tx.isNoop() { // the account is funded and a delayed copy arrives just before the no-op
+						l.balance = overdraft
+						return l.execute(l.received[0])
+					}
+					return nil
+				}
+				receipt, err := payTooMuch(t, l)
+				if err != nil || receipt.Hash != l.received[0].raw.Hash() {
+					t.Errorf("got %+v, %v, want the receipt of the payment", receipt, err)
+				}
+				l.want(t, 1, 0)
+			})
+		})
+		t.Run(name+", and the no-op is refused", func(t *testing.T) {
+			withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+				l.fee = 1001
+				_, err := payTooMuch(t, l)
+				if unknown := wantUnknown(t, err); !client.IsCode(unknown.Reason, api.CodeRejected) {
+					t.Errorf("the reason is %v", unknown.Reason)
+				}
+			})
+		})
 	}
-	l.set(func() { l.mute = refuse(401, api.CodeBadToken) })
-	if _, err := s.Resolve(t.Context()); !errors.Is(err, client.ErrUnknownOutcome) || !client.RefusesToken(err) {
-		t.Errorf("with a revoked token: %v", err)
+}
+
+// An account that cannot pay for a no-op cannot fill a gap. The calls behind the gap must not wait forever.
+func TestRefusedNoopEndsTheBatch(t *testing.T) {
+	withLedger(t, 15, func(t *testing.T, l *fakeLedger) {
+		l.fee = 10
+		s := l.newSender(t)
+		outcomes := concurrently(4, func(int) (client.Receipt, error) { return s.Transfer(t.Context(), pay(5)) })
+		wantSeparateReceipts(t, outcomes[:1])
+		wantRejected(t, outcomes[1].Err, api.CodeRejected)
+		for _, o := range outcomes[2:] {
+			if unknown := wantUnknown(t, o.Err); !client.IsCode(unknown.Reason, api.CodeRejected) {
+				t.Errorf("the reason is %v", unknown.Reason)
+			}
+		}
+	})
+}
+
+// The transaction was executed, but the response was lost and the nodes cannot confirm it any more.
+func TestNothingElseProvesDeath(t *testing.T) {
+	for _, refusal := range []*api.Error{
+		api.ReceiptGone(),
+		api.Malformed("the next version has no such message"),
+		{Status: http.StatusConflict, Code: api.CodeBadNonce}, // without expected_nonce
+		{Status: http.StatusUnauthorized, Code: api.CodeBadToken},
+		{Status: http.StatusMisdirectedRequest, Code: api.CodeWrongHost},
+		{Status: http.StatusNotFound, Code: api.CodeNotFound},
+	} {
+		t.Run(string(refusal.Code), func(t *testing.T) {
+			withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+				l.dropResponses = 1
+				l.override = func(tx ledgerTx) *api.Error {
+					if tx.Nonce < uint64(len(l.executed)) && !tx.isNoop() {
+						return refusal
+					}
+					return nil
+				}
+				s := l.newSender(t)
+				_, err := s.Transfer(within(t, time.Minute), pay(5))
+				_, err = s.Resume(t.Context(), wantUnknown(t, err).Tx)
+				unknown := wantUnknown(t, err)
+				if !client.IsCode(unknown.Reason, refusal.Code) {
+					t.Errorf("the reason is %v", unknown.Reason)
+				}
+				l.set(func() { l.override = nil })
+				if receipt, err := s.Resume(t.Context(), unknown.Tx); err != nil || receipt.Height != 1 {
+					t.Errorf("got %+v, %v, want the receipt of the first attempt", receipt, err)
+				}
+				l.want(t, 1, 0)
+			})
+		})
 	}
-	l.set(func() { l.mute = refuse(421, api.CodeWrongHost) })
-	if _, err := s.Resolve(t.Context()); !errors.Is(err, client.ErrUnknownOutcome) {
-		t.Errorf("with a wrong host name: %v", err)
+}
+
+// Several callers share a sender during an outage. Each learns the outcome of its own payment afterwards.
+func TestEachCallResumesItsOwnTransaction(t *testing.T) {
+	// If nothing was executed, the overdraft loses its nonce, is signed again, and is rejected without a no-op.
+	for executed, noops := range map[bool]int{false: 0, true: 1} {
+		withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+			if executed {
+				l.dropResponses = forever
+			} else {
+				l.dropRequests = forever
+			}
+			s := l.newSender(t)
+			amounts := []int{5, 5, overdraft, 5}
+			failed := concurrently(len(amounts), func(i int) (client.Receipt, error) {
+				return s.Transfer(within(t, time.Duration(1+min(i, 1))*time.Second), pay(amounts[i]))
+			})
+			l.set(func() { l.dropRequests, l.dropResponses = 0, 0 })
+			var paid []client.Outcome
+			for i, o := range failed {
+				if !errors.Is(o.Err, context.DeadlineExceeded) || !strings.Contains(o.Err.Error(), errConnectionLost.Error()) {
+					t.Errorf("call %d does not report the deadline and its cause: %v", i, o.Err)
+				}
+				receipt, err := l.newSender(t).Resume(t.Context(), wantUnknown(t, o.Err).Tx)
+				if amounts[i] == overdraft {
+					wantRejected(t, err, api.CodeRejected)
+				} else {
+					paid = append(paid, client.Outcome{Receipt: receipt, Err: err})
+				}
+			}
+			wantSeparateReceipts(t, paid)
+			l.fundAndReplay()
+			l.want(t, 3, noops)
+		})
 	}
-	l.set(func() { l.mute = nil })
-	if receipt, err := s.Resolve(t.Context()); err != nil || receipt.Height != 1 || l.count() != 1 {
-		t.Errorf("%+v %v, %d executed", receipt, err, l.count())
+}
+
+// A call that ends in the queue has signed nothing, and does not disturb the others.
+func TestCallEndsInTheQueue(t *testing.T) {
+	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		l.dropRequests = 5
+		s := l.newSender(t)
+		deadlines := []time.Duration{time.Minute, 5 * roundTrip, time.Minute}
+		outcomes := concurrently(len(deadlines), func(i int) (client.Receipt, error) {
+			return s.Transfer(within(t, deadlines[i]), pay(5))
+		})
+		if err := outcomes[1].Err; !errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrUnknownOutcome) {
+			t.Errorf("got %v, want ErrUnavailable", err)
+		}
+		wantSeparateReceipts(t, []client.Outcome{outcomes[0], outcomes[2]})
+		l.want(t, 2, 0)
+	})
+}
+
+// A transaction that never gets a final response must not hold back the results of its batch for good.
+func TestStuckTransactionInABatch(t *testing.T) {
+	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		const stuck = 7
+		l.override = func(tx ledgerTx) *api.Error {
+			if tx.Messages[0].Amount == stuck {
+				return api.Overloaded(0)
+			}
+			return nil
+		}
+		s := l.newSender(t)
+		outcomes := concurrently(4, func(i int) (client.Receipt, error) {
+			if i == 2 {
+				return s.Transfer(within(t, time.Second), pay(stuck))
+			}
+			return s.Transfer(t.Context(), pay(5))
+		})
+		wantUnknown(t, outcomes[2].Err)
+		wantSeparateReceipts(t, []client.Outcome{outcomes[0], outcomes[1], outcomes[3]})
+		l.want(t, 3, 1)
+	})
+}
+
+func TestResumeFillsMissingNonces(t *testing.T) {
+	for _, missing := range []int{3, api.MaxList} {
+		withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+			tx := signedPayment(t, key(1), uint64(missing), 0, 5)
+			if receipt, err := l.newSender(t).Resume(t.Context(), tx); err != nil || receipt.Hash != tx.Hash() {
+				t.Errorf("got %+v, %v", receipt, err)
+			}
+			l.want(t, 1, missing)
+		})
+	}
+}
+
+// After a crash, a service resumes its open orders in any order. They fill each other's gaps.
+func TestConcurrentResumesNeedNoNoops(t *testing.T) {
+	const orders = 5
+	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		s := l.newSender(t)
+		wantSeparateReceipts(t, concurrently(orders, func(i int) (client.Receipt, error) {
+			return s.Resume(t.Context(), signedPayment(t, key(1), uint64(orders-1-i), 0, 5))
+		}))
+		l.want(t, orders, 0)
+	})
+}
+
+// max_height survives signing again, and a node reports it even if lower nonces are missing.
+func TestResumeKeepsMaxHeight(t *testing.T) {
+	const maxHeight = 1
+	for nonce, noops := range map[uint64]int{0: 0, 3: 3} {
+		withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+			s := l.newSender(t)
+			if _, err := s.Transfer(t.Context(), pay(1)); err != nil {
+				t.Fatal(err)
+			}
+			_, err := s.Resume(t.Context(), signedPayment(t, key(1), nonce, maxHeight, 5))
+			wantRejected(t, err, api.CodeRejected)
+			l.want(t, 1, noops)
+		})
+	}
+}
+
+// Whoever can write to a service's database must not be able to have a payment signed.
+func TestResumeVerifiesTheTransaction(t *testing.T) {
+	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		genuine := signedPayment(t, key(1), 0, 0, 5)
+		altered := block.Tx{Signature: genuine.Signature}
+		altered.Payload = []byte(strings.Replace(string(genuine.Payload), `"5"`, `"500"`, 1))
+		for name, tx := range map[string]*block.Tx{
+			"nil":             nil,
+			"altered":         &altered,
+			"another key":     signedPayment(t, client.AccountKeys{Account: pub(1), Keys: []client.PrivateKey{key(3)}}, 0, 0, 5),
+			"another account": signedPayment(t, client.AccountKeys{Account: pub(3), Keys: []client.PrivateKey{key(1)}}, 0, 0, 5),
+		} {
+			if _, err := l.newSender(t).Resume(t.Context(), tx); !errors.Is(err, client.ErrBadMessage) {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		both := client.AccountKeys{Account: pub(1), Keys: []client.PrivateKey{key(1), key(3)}}
+		if _, err := newClient(t, nil, "http://unused").NewSender(both).Resume(t.Context(), genuine); !errors.Is(err, client.ErrBadMessage) {
+			t.Errorf("without the second signature: %v", err)
+		}
+		if l.posts > 0 {
+			t.Errorf("%d requests were sent", l.posts)
+		}
+	})
+}
+
+// Two copies of a service find the same dead transaction. The hook lets only one of them sign again.
+func TestHookAdmitsOneReplacement(t *testing.T) {
+	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		dead := signedPayment(t, key(1), 0, 0, 5)
+		if _, err := l.newSender(t).Transfer(t.Context(), pay(1)); err != nil {
+			t.Fatal(err)
+		}
+		o := &order{tx: dead}
+		outcomes := concurrently(2, func(int) (client.Receipt, error) {
+			return l.newSender(t).WithHook(o.swap).Resume(t.Context(), dead)
+		})
+		winner, loser := outcomes[0], outcomes[1]
+		if winner.Err != nil {
+			winner, loser = loser, winner
+		}
+		if winner.Err != nil || winner.Receipt.Hash != o.tx.Hash() || !errors.Is(loser.Err, errOrderChanged) {
+			t.Errorf("outcomes %+v, stored %s", outcomes, o.tx.Hash())
+		}
+		l.fundAndReplay()
+		l.want(t, 2, 0)
+	})
+}
+
+// A hook that fails or panics sends nothing, and leaves no gap for the rest of the batch.
+func TestFailingHookUsesNoNonce(t *testing.T) {
+	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		errDatabase := errors.New("the database is down")
+		hooks := []client.Hook{
+			nil,
+			func(context.Context, *block.Tx, *block.Tx) error { return errDatabase },
+			func(context.Context, *block.Tx, *block.Tx) error { panic(errDatabase) },
+			new(order).swap,
+		}
+		s := l.newSender(t)
+		outcomes := concurrently(len(hooks), func(i int) (_ client.Receipt, err error) {
+			defer func() {
+				if v := recover(); v != nil {
+					err = v.(error)
+				}
+			}()
+			return s.WithHook(hooks[i]).Transfer(t.Context(), pay(5))
+		})
+		if !errors.Is(outcomes[1].Err, errDatabase) || !errors.Is(outcomes[2].Err, errDatabase) {
+			t.Errorf("errors %v and %v", outcomes[1].Err, outcomes[2].Err)
+		}
+		wantSeparateReceipts(t, []client.Outcome{outcomes[0], outcomes[3]})
+		l.fundAndReplay()
+		l.want(t, 2, 0)
+	})
+}
+
+func TestSenderWithoutCluster(t *testing.T) {
+	url := deadURL(t)
+	_, err := newClient(t, nil, url).NewSender(key(1)).Transfer(within(t, time.Second), pay(5))
+	if !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), url) {
+		t.Errorf("got %v, want ErrUnavailable with the node's address", err)
 	}
 }

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"crypto"
 	"crypto/ed25519"
+	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -40,6 +42,7 @@ type payload struct {
 	Nonce     uint64            `json:"nonce"`
 	Messages  []json.RawMessage `json:"messages"`
 	MaxHeight block.Height      `json:"max_height,omitempty"`
+	Salt      string            `json:"salt,omitempty"`
 }
 
 type transferMessage struct {
@@ -63,8 +66,7 @@ func (t Transfer) Message() (json.RawMessage, error) {
 	return encode(transferMessage{Type: "transfer", To: hex.EncodeToString(t.To), Asset: asset, Amount: t.Amount})
 }
 
-// BuildTransfer returns a signed transaction with these transfers. Either all of them take effect or none. It sends no
-// request: the caller must know the nonce. See [Sender].
+// BuildTransfer is [Build] for transfers. Either all of them take effect or none.
 func BuildTransfer(chain Chain, key PrivateKey, nonce uint64, transfers ...Transfer) (*block.Tx, error) {
 	messages, err := transferMessages(transfers)
 	if err != nil {
@@ -73,28 +75,46 @@ func BuildTransfer(chain Chain, key PrivateKey, nonce uint64, transfers ...Trans
 	return Build(chain, key, nonce, 0, messages...)
 }
 
-// Build returns a signed transaction with these messages, each a JSON object. If maxHeight is not 0, it is the last
-// height at which the transaction may be executed.
+// Build signs a [Draft] without a salt, so the same arguments always give the same transaction. Use it only if your
+// program alone assigns the account's nonces. Otherwise use a [Sender], or set a salt.
 func Build(
 	chain Chain, key PrivateKey, nonce uint64, maxHeight block.Height, messages ...json.RawMessage,
 ) (*block.Tx, error) {
+	return Draft{Chain: chain, Nonce: nonce, MaxHeight: maxHeight, Messages: messages}.Sign(key)
+}
+
+// Draft is an unsigned transaction.
+type Draft struct {
+	Chain Chain
+	Nonce uint64
+	// MaxHeight is the last height at which the transaction may be executed, or 0 for no limit.
+	MaxHeight block.Height
+	// Salt is signed but otherwise ignored, and is at most 128 bytes long. Set it to [crypto/rand.Text]. Without a
+	// salt, two identical payments with the same nonce are one transaction, and both callers get its receipt.
+	Salt string
+	// Messages are JSON objects. Either all of them take effect or none.
+	Messages []json.RawMessage
+}
+
+// Sign returns the signed transaction, or [ErrBadMessage]. It sends no request.
+func (d Draft) Sign(key PrivateKey) (*block.Tx, error) {
 	keys, first, err := accountKeys(key)
 	switch {
 	case err != nil:
 		return nil, err
-	case chain.ID == "":
+	case d.Chain.ID == "":
 		return nil, fmt.Errorf("no chain id: %w", ErrBadMessage)
-	case len(messages) == 0:
+	case len(d.Messages) == 0:
 		return nil, fmt.Errorf("no messages: %w", ErrBadMessage)
 	}
-	for i, m := range messages {
+	for i, m := range d.Messages {
 		if !utf8.Valid(m) {
 			return nil, fmt.Errorf("message %d is not UTF-8: %w", i, ErrBadMessage)
 		}
 	}
 	p := payload{
-		ChainID: chain.ID, Genesis: chain.Genesis, PublicKey: hex.EncodeToString(first), Nonce: nonce,
-		Messages: messages, MaxHeight: maxHeight,
+		ChainID: d.Chain.ID, Genesis: d.Chain.Genesis, PublicKey: hex.EncodeToString(first), Nonce: d.Nonce,
+		Messages: d.Messages, MaxHeight: d.MaxHeight, Salt: d.Salt,
 	}
 	if !first.Equal(keys.Account) {
 		p.Account = hex.EncodeToString(keys.Account)
@@ -107,6 +127,36 @@ func Build(
 		return nil, fmt.Errorf("payload has %d bytes, at most %d: %w", len(text), block.MaxPayloadBytes, ErrBadMessage)
 	}
 	return keys.sign(text)
+}
+
+// signSalted signs d with a random salt, so that no other call can produce the same transaction.
+func (d Draft) signSalted(key PrivateKey) (*block.Tx, error) {
+	d.Salt = rand.Text()
+	return d.Sign(key)
+}
+
+// draftOf returns the draft of a transaction that key has signed for its account, or [ErrBadMessage]. A sender may sign
+// the draft again, so without these checks anybody who can write to a service's database could spend its funds.
+func draftOf(tx *block.Tx, key PrivateKey) (Draft, error) {
+	keys, _, err := accountKeys(key)
+	if err != nil {
+		return Draft{}, err
+	}
+	var p payload
+	if tx == nil || json.Unmarshal(tx.Payload, &p) != nil {
+		return Draft{}, fmt.Errorf("the transaction has no valid payload: %w", ErrBadMessage)
+	}
+	if !strings.EqualFold(cmp.Or(p.Account, p.PublicKey), hex.EncodeToString(keys.Account)) {
+		return Draft{}, fmt.Errorf("the transaction belongs to another account: %w", ErrBadMessage)
+	}
+	for _, k := range keys.Keys {
+		if signed, err := Cosign(tx, k); err != nil || signed != tx {
+			return Draft{}, fmt.Errorf("the transaction is not signed by the sender's keys: %w", ErrBadMessage)
+		}
+	}
+	return Draft{
+		Chain: Chain{ID: p.ChainID, Genesis: p.Genesis}, Nonce: p.Nonce, MaxHeight: p.MaxHeight, Messages: p.Messages,
+	}, nil
 }
 
 // PrivateKey is the key of an account: an [ed25519.PrivateKey], an [*ethsig.PrivateKey] on chains with a bridge, or

@@ -10,7 +10,7 @@ import (
 )
 
 // NewSender returns a sender of transactions of the key's account, which submits them to this node directly.
-func (b *Backend) NewSender(key client.PrivateKey) *client.Sender {
+func (b *Backend) NewSender(key client.PrivateKey) *client.NodeSender {
 	return client.NewNodeSender(senderBackend{b}, key)
 }
 

@@ -20,7 +20,7 @@ type Node interface {
 	Chain
 	States
 	Started() <-chan struct{}
-	NewSender(key client.PrivateKey) *client.Sender
+	NewSender(key client.PrivateKey) *client.NodeSender
 	AddService(base.Service) error
 }
 

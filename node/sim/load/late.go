@@ -52,6 +52,9 @@ func (l *Load) PayLate(ctx context.Context, away func(client.Receipt)) {
 	away(op.Receipt)
 	network.state.Store(outageOver)
 	<-answered
+	if unknown, ok := errors.AsType[*client.UnknownOutcomeError](err); ok {
+		err = unknown.Reason
+	}
 	if got != op.Receipt && !l.expired(err) {
 		l.reportViolation("I16: a late client repeats payment %s, and gets the receipt %+v and the error %v",
 			op.Hash, got, err)

@@ -119,13 +119,16 @@ func (u *User) withdraw(ctx context.Context, amount uint64) error {
 // send sends a message, and finds out about an unknown outcome.
 func (u *User) send(ctx context.Context, message json.RawMessage) error {
 	_, err := u.sender.Send(ctx, message)
-	for errors.Is(err, client.ErrUnknownOutcome) && wait.Sleep(ctx, u.cfg.Poll) {
-		_, err = u.sender.Resolve(ctx)
+	for {
+		unknown, ok := errors.AsType[*client.UnknownOutcomeError](err)
+		if ok && client.IsCode(unknown.Reason, api.CodeReceiptGone) {
+			return nil // only this user has the key, so the message itself has used the nonce
+		}
+		if !ok || !wait.Sleep(ctx, u.cfg.Poll) {
+			return err
+		}
+		_, err = u.sender.Resume(ctx, unknown.Tx)
 	}
-	if client.IsCode(err, api.CodeReceiptGone) {
-		return nil // only this user has the key, so the message itself has used the nonce
-	}
-	return err
 }
 
 // await waits until ready returns true. Errors are temporary, because nodes are killed.

@@ -1,0 +1,198 @@
+package client_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httptrace"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+)
+
+// ledgerTx is a transaction as the fake ledger sees it.
+type ledgerTx struct {
+	raw       *block.Tx
+	Nonce     uint64
+	MaxHeight uint64 `json:"max_height"`
+	Messages  []struct {
+		Type   string
+		Amount int `json:",string"`
+	}
+}
+
+func (tx ledgerTx) isNoop() bool { return tx.Messages[0].Type == "noop" }
+
+// fakeLedger is the HTTP transport to a cluster with a single account. Each request takes a round trip of virtual time.
+type fakeLedger struct {
+	mu       sync.Mutex
+	balance  int
+	fee      int
+	executed []ledgerTx // by nonce
+	received []ledgerTx // including those that were lost
+	posts    int
+
+	// dropRequests and dropResponses are how many of the next POST requests fail before or after their execution.
+	dropRequests, dropResponses int
+	// override replaces the response for a transaction if it returns an error. The transaction is not executed then.
+	override func(tx ledgerTx) *api.Error
+}
+
+const (
+	roundTrip = 10 * time.Millisecond
+	forever   = 1 << 30
+)
+
+// withLedger runs a test in virtual time, on an account with the given balance.
+func withLedger(t *testing.T, balance int, test func(t *testing.T, l *fakeLedger)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		test(t, &fakeLedger{balance: balance})
+		<-time.After(time.Minute) // abandoned requests end
+	})
+}
+
+var ledgerChain = client.Chain{ID: "test", Genesis: block.Hash{1}}
+
+// newSender returns a sender with its own client, like another process.
+func (l *fakeLedger) newSender(t *testing.T) *client.Sender {
+	t.Helper()
+	c, err := client.New([]string{"http://ledger"}, client.Options{HTTP: &http.Client{Transport: l}, Chain: ledgerChain})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c.NewSender(key(1))
+}
+
+var errConnectionLost = errors.New("connection lost")
+
+func (l *fakeLedger) RoundTrip(r *http.Request) (*http.Response, error) {
+	select {
+	case <-time.After(roundTrip):
+	case <-r.Context().Done():
+		return nil, r.Context().Err()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	w := httptest.NewRecorder()
+	if r.Method == http.MethodGet {
+		answer(w, http.StatusOK, api.Account{Nonce: uint64(len(l.executed))})
+		return w.Result(), nil
+	}
+	httptrace.ContextClientTrace(r.Context()).GotConn(httptrace.GotConnInfo{}) // the client counts the request as sent
+	txs, isBatch, err := readTxs(r.Body)
+	if err != nil {
+		return nil, err
+	}
+	l.posts++
+	l.received = append(l.received, txs...)
+	if l.dropRequests > 0 {
+		l.dropRequests--
+		return nil, errConnectionLost
+	}
+	var results []any
+	status := http.StatusOK
+	for _, tx := range txs {
+		if refusal := l.execute(tx); refusal == nil {
+			results = append(results, api.Receipt{Hash: tx.raw.Hash(), Height: block.Height(tx.Nonce + 1)})
+		} else {
+			body := refusal.Body()
+			body.Error.Status, status = refusal.Status, refusal.Status
+			results = append(results, body)
+		}
+	}
+	if l.dropResponses > 0 {
+		l.dropResponses--
+		return nil, errConnectionLost
+	}
+	if isBatch {
+		answer(w, http.StatusOK, results)
+	} else {
+		answer(w, status, results[0])
+	}
+	return w.Result(), nil
+}
+
+func readTxs(body io.Reader) (txs []ledgerTx, isBatch bool, err error) {
+	text, err := io.ReadAll(body)
+	if err != nil {
+		return nil, false, err
+	}
+	if isBatch = bytes.HasPrefix(text, []byte("[")); !isBatch {
+		text = []byte("[" + string(text) + "]")
+	}
+	var requests []api.TxRequest
+	if err := json.Unmarshal(text, &requests); err != nil {
+		return nil, false, err
+	}
+	for _, request := range requests {
+		tx := ledgerTx{raw: request.Tx()}
+		if err := json.Unmarshal(tx.raw.Payload, &tx); err != nil {
+			return nil, false, err
+		}
+		txs = append(txs, tx)
+	}
+	return txs, isBatch, nil
+}
+
+func (l *fakeLedger) execute(tx ledgerTx) *api.Error {
+	if l.override != nil {
+		if refusal := l.override(tx); refusal != nil {
+			return refusal
+		}
+	}
+	next, cost := uint64(len(l.executed)), l.fee+tx.Messages[0].Amount
+	switch {
+	case tx.Nonce < next && l.executed[tx.Nonce].raw.Hash() == tx.raw.Hash():
+	case tx.Nonce >= next && tx.MaxHeight != 0 && next >= tx.MaxHeight:
+		return api.Rejected("max_height has passed")
+	case tx.Nonce != next:
+		return api.BadNonce(next)
+	case cost > l.balance:
+		return api.Rejected("insufficient funds")
+	default:
+		l.balance -= cost
+		l.executed = append(l.executed, tx)
+	}
+	return nil
+}
+
+func (l *fakeLedger) set(change func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	change()
+}
+
+// want checks the numbers of payments and no-ops in the ledger.
+func (l *fakeLedger) want(t *testing.T, payments, noops int) {
+	t.Helper()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	gotNoops := 0
+	for _, tx := range l.executed {
+		if tx.isNoop() {
+			gotNoops++
+		}
+	}
+	if gotPayments := len(l.executed) - gotNoops; gotPayments != payments || gotNoops != noops {
+		t.Errorf("%d payments and %d no-ops, want %d and %d", gotPayments, gotNoops, payments, noops)
+	}
+}
+
+// fundAndReplay makes the account rich, and executes every transaction that was ever sent, if it is still valid.
+func (l *fakeLedger) fundAndReplay() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.balance, l.override = forever, nil
+	for _, tx := range l.received {
+		l.execute(tx) //nolint:errcheck // most are refused
+	}
+}

@@ -1,0 +1,165 @@
+package client
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// verdict is what the result of a submission proves about a transaction.
+type verdict int
+
+const (
+	undecided      verdict = iota // there was no final response
+	executed                      // it has a receipt
+	nonceTaken                    // a different transaction has used its nonce, so it is dead
+	nonceTooHigh                  // a lower nonce is missing
+	receiptGone                   // its nonce is used, but nobody knows by which transaction
+	rejected                      // this copy was refused; another copy may still be executed
+	requestRefused                // the node did not look at it, for example because of the token
+)
+
+// verdictOf interprets an error of [Client.Submit] for a transaction with the given nonce.
+func verdictOf(err error, nonce uint64) verdict {
+	refusal, _ := errors.AsType[*APIError](err)
+	switch {
+	case err == nil:
+		return executed
+	case errors.Is(err, ErrUnknownOutcome), errors.Is(err, ErrUnavailable): // these wrap responses that prove nothing
+		return undecided
+	case IsCode(err, api.CodeBadNonce) && refusal.ExpectedNonce != nil && *refusal.ExpectedNonce > nonce:
+		return nonceTaken
+	case IsCode(err, api.CodeBadNonce) && refusal.ExpectedNonce != nil && *refusal.ExpectedNonce < nonce:
+		return nonceTooHigh
+	case IsCode(err, api.CodeReceiptGone):
+		return receiptGone
+	case rejectsCopy(err):
+		return rejected
+	default:
+		return requestRefused
+	}
+}
+
+// refusalIn returns the node's response in err, without the sentinel errors that describe a single submission.
+func refusalIn(err error) error {
+	if refusal, ok := errors.AsType[*APIError](err); ok {
+		return refusal
+	}
+	return err
+}
+
+func finalRejection(tx *block.Tx, reason error) error {
+	return fmt.Errorf("submit %s: %w: %w", tx.Hash(), ErrRejected, refusalIn(reason))
+}
+
+// flight is one nonce of the current batch: a call's transaction, possibly with the no-op that cancels it, or only a
+// no-op that fills a gap. Only the queue's goroutine uses it.
+type flight struct {
+	chain Chain
+	nonce uint64
+
+	call *sendCall // nil in a gap
+	tx   *block.Tx // nil in a gap
+	// exposed means that a copy of tx may exist elsewhere: it is stored, or an attempt went unanswered.
+	exposed bool
+	// rejection is the first rejection of tx. The call reports it once tx is dead.
+	rejection error
+
+	noop    *block.Tx
+	noopErr error // why noop could not be signed
+	// noopLost means that a transaction other than noop has used the nonce.
+	noopLost bool
+
+	got, gotNoop Outcome // in the latest round
+}
+
+func newFlight(c *sendCall) *flight {
+	return &flight{chain: c.draft.Chain, nonce: c.draft.Nonce, call: c, tx: c.tx, exposed: c.stored}
+}
+
+func (f *flight) signNoop(key PrivateKey) {
+	message := json.RawMessage(`{"type":"` + chain.Noop + `"}`)
+	f.noop, f.noopErr = Draft{Chain: f.chain, Nonce: f.nonce, Messages: []json.RawMessage{message}}.signSalted(key)
+}
+
+// flightState is the state of a call's flight after a round.
+type flightState int
+
+const (
+	flightOpen  flightState = iota // submit it again
+	flightDead                     // sign the messages again
+	flightEnded                    // the call has its result
+)
+
+// settle applies the outcomes of a round to the flight's call. blocked is the refusal of a no-op with a lower nonce, or
+// nil.
+func (f *flight) settle(key PrivateKey, blocked error) flightState {
+	err := f.got.Err
+	tx, noop := verdictOf(err, f.nonce), f.noopVerdict()
+	f.exposed = f.exposed || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrEarlierAttempt)
+	switch {
+	case tx == executed: // even after a rejection: the account may have been funded before the no-op arrived
+		f.call.finish(f.got.Receipt, nil)
+	case tx == nonceTaken || noop == executed:
+		if f.rejection == nil {
+			return flightDead
+		}
+		f.call.finish(Receipt{}, finalRejection(f.tx, f.rejection))
+	case tx == receiptGone && f.noop != nil && noop == undecided:
+		return flightOpen // the no-op may have a receipt
+	case tx == receiptGone, tx == requestRefused && f.exposed:
+		f.call.giveUp(err)
+	case tx == requestRefused:
+		f.call.finish(Receipt{}, err)
+	case tx == rejected && !f.exposed:
+		f.call.finish(Receipt{}, finalRejection(f.tx, err))
+	case tx == rejected && f.rejection == nil:
+		f.rejection = refusalIn(err)
+		f.signNoop(key)
+		return flightOpen
+	case f.noopRefusal() != nil:
+		f.call.giveUp(fmt.Errorf("%w; the no-op that would cancel it was refused: %w", f.rejection, f.noopRefusal()))
+	case tx == rejected && (noop == nonceTaken || noop == receiptGone):
+		// The nonce is used, perhaps by tx. If that happened just after this rejection, the next round shows by which
+		// transaction. Otherwise the nodes cannot parse tx, for example after an upgrade, and will never show it.
+		if !f.noopLost {
+			f.noopLost = true
+			return flightOpen
+		}
+		f.call.giveUp(err)
+	case blocked != nil && (tx == nonceTooHigh || noop == nonceTooHigh):
+		f.call.giveUp(fmt.Errorf("the no-op that would fill a lower nonce was refused: %w", blocked))
+	default:
+		return flightOpen
+	}
+	return flightEnded
+}
+
+func (f *flight) noopVerdict() verdict {
+	if f.noop == nil {
+		return undecided
+	}
+	return verdictOf(f.gotNoop.Err, f.nonce)
+}
+
+// noopRefusal returns why the flight's no-op cannot consume the nonce, for example an unpaid fee, or nil.
+func (f *flight) noopRefusal() error {
+	if v := f.noopVerdict(); v == rejected || v == requestRefused {
+		return refusalIn(f.gotNoop.Err)
+	}
+	return f.noopErr
+}
+
+// missingNonce returns the account's next nonce if the latest round has shown that it is below the flight's nonce.
+func (f *flight) missingNonce() (uint64, bool) {
+	for _, err := range []error{f.got.Err, f.gotNoop.Err} {
+		if refusal, ok := errors.AsType[*APIError](err); ok && verdictOf(err, f.nonce) == nonceTooHigh {
+			return *refusal.ExpectedNonce, true
+		}
+	}
+	return 0, false
+}

@@ -1,0 +1,237 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// maxBatch limits the calls in a batch, so that their transactions and a no-op for each fit into one request.
+const maxBatch = api.MaxList / 2
+
+// sendQueue runs the calls of a [Sender], one batch at a time. It signs the waiting calls with consecutive nonces, and
+// then submits the batch in rounds until each transaction is settled.
+//
+// Its safety rests on one rule (T7 in raftify/PROTOCOL.md). A transaction is dead once a different transaction has used
+// its nonce. Only a dead transaction is signed again, and a transaction of which a copy may exist elsewhere is reported
+// as rejected only once it is dead.
+type sendQueue struct {
+	client *Client
+	key    PrivateKey
+	last   lastFailure
+
+	mu       sync.Mutex
+	running  bool        // a goroutine is in run
+	unsigned []*sendCall // calls that need a nonce
+	resumed  []*sendCall
+}
+
+func (q *sendQueue) add(c *sendCall) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if c.tx == nil {
+		q.unsigned = append(q.unsigned, c)
+	} else {
+		q.resumed = append(q.resumed, c)
+	}
+	if !q.running {
+		q.running = true
+		go q.run()
+	}
+}
+
+// run processes batches until no call is left.
+func (q *sendQueue) run() {
+	var batch []*flight
+	var gap *uint64
+	for {
+		batch = slices.DeleteFunc(batch, func(f *flight) bool { return f.call.ended() })
+		if len(batch) == 0 {
+			gap = nil
+		}
+		resumed, unsigned, ok := q.take(len(batch))
+		if !ok {
+			return
+		}
+		for _, c := range resumed {
+			batch = append(batch, newFlight(c))
+		}
+		if batch = append(batch, q.sign(unsigned)...); len(batch) > 0 {
+			batch, gap = q.round(batch, gap)
+		}
+	}
+}
+
+// take removes the calls that can join a batch of the given size. Resumed calls join at any time, since they may hold
+// the nonces that the batch is waiting for. Unsigned calls wait for an empty batch, because only then is the account's
+// next nonce free. ok is false if there is nothing left to do.
+func (q *sendQueue) take(size int) (resumed, unsigned []*sendCall, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.resumed = slices.DeleteFunc(q.resumed, (*sendCall).ended)
+	q.unsigned = slices.DeleteFunc(q.unsigned, (*sendCall).ended)
+	resumed, q.resumed = q.resumed, nil
+	if size+len(resumed) == 0 {
+		n := min(len(q.unsigned), maxBatch)
+		unsigned, q.unsigned = slices.Clone(q.unsigned[:n]), q.unsigned[n:]
+	}
+	q.running = size+len(resumed)+len(unsigned) > 0
+	return resumed, unsigned, q.running
+}
+
+// signAgain returns calls with dead transactions to the front of the queue.
+func (q *sendQueue) signAgain(calls []*sendCall) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.unsigned = append(calls, q.unsigned...)
+}
+
+// sign has the calls sign with consecutive nonces. A call that fails or has ended uses no nonce.
+func (q *sendQueue) sign(calls []*sendCall) []*flight {
+	if len(calls) == 0 {
+		return nil
+	}
+	// The nonce is not cached, because other processes may share the account.
+	ctx, cancel := q.contextFor(calls)
+	next, err := nextDraft(ctx, q.client, q.key)
+	cancel()
+	var batch []*flight
+	for _, c := range calls {
+		if err != nil {
+			c.giveUp(err)
+			continue
+		}
+		select {
+		case c.turn <- next:
+		case <-c.done:
+		}
+		select {
+		case <-c.signed:
+			batch = append(batch, newFlight(c))
+			next.Nonce++
+		case <-c.done:
+		}
+	}
+	return batch
+}
+
+// round submits a batch once and returns the flights that are still unsettled. gap is the account's next nonce if the
+// previous round has shown that nonces are missing below the batch, and nil otherwise. round returns its new value.
+func (q *sendQueue) round(batch []*flight, gap *uint64) (rest []*flight, nextGap *uint64) {
+	slices.SortStableFunc(batch, func(a, b *flight) int { return cmp.Compare(a.nonce, b.nonce) })
+	all := batch
+	if gap != nil {
+		all = q.fillGaps(batch, *gap)
+	}
+	q.submit(batch, all)
+
+	var dead []*sendCall
+	var blocked error // why a lower nonce cannot be filled
+	for _, f := range all {
+		if f.tx != nil {
+			switch f.settle(q.key, blocked) {
+			case flightDead:
+				dead = append(dead, f.call)
+			case flightOpen:
+				rest = append(rest, f)
+				if expected, ok := f.missingNonce(); ok && nextGap == nil {
+					nextGap = &expected
+				}
+			case flightEnded:
+			}
+		}
+		blocked = cmp.Or(blocked, f.noopRefusal())
+	}
+	q.signAgain(dead)
+	return rest, nextGap
+}
+
+// fillGaps returns the batch with a flight that only has a no-op for each nonce from next on that the batch skips.
+func (q *sendQueue) fillGaps(batch []*flight, next uint64) []*flight {
+	var all []*flight
+	room := maxBatch
+	for _, f := range batch {
+		for ; next < f.nonce && room > 0; next++ {
+			filler := &flight{chain: f.chain, nonce: next}
+			filler.signNoop(q.key)
+			all = append(all, filler)
+			room--
+		}
+		all = append(all, f)
+		next = max(next, f.nonce+1)
+	}
+	return all
+}
+
+// submit sends the transactions of all flights, each no-op ahead of the transaction that it cancels, and records the
+// outcomes in the flights. It stops early when the calls of batch have ended.
+func (q *sendQueue) submit(batch, all []*flight) {
+	calls := make([]*sendCall, len(batch))
+	for i, f := range batch {
+		calls[i] = f.call
+	}
+	var txs []*block.Tx
+	var outcomes []*Outcome
+	for _, f := range all {
+		if f.noop != nil {
+			txs, outcomes = append(txs, f.noop), append(outcomes, &f.gotNoop)
+		}
+		if f.tx != nil {
+			txs, outcomes = append(txs, f.tx), append(outcomes, &f.got)
+		}
+	}
+	ctx, cancel := q.contextFor(calls)
+	defer cancel()
+	// The time limit keeps one transaction that never gets a response from holding back the results of the others.
+	ctx, cancelTimer := context.WithTimeout(ctx, q.client.opts.AttemptTimeout)
+	defer cancelTimer()
+	if len(txs) == 1 { // Submit shares its request with the senders of other accounts
+		outcomes[0].Receipt, outcomes[0].Err = q.client.Submit(ctx, txs[0])
+		return
+	}
+	for i, got := range q.client.SubmitAll(ctx, txs, api.WaitFinal) {
+		*outcomes[i] = got
+	}
+}
+
+// contextFor returns the context for requests on behalf of several calls. It ends when all of them have ended.
+func (q *sendQueue) contextFor(calls []*sendCall) (context.Context, context.CancelFunc) {
+	q.last.set(nil)
+	ctx, cancel := context.WithCancelCause(context.WithValue(context.Background(), lastFailureKey{}, &q.last))
+	go func() {
+		cause := context.Canceled
+		for _, c := range calls {
+			select {
+			case <-c.done:
+				if errors.Is(c.err, context.DeadlineExceeded) {
+					cause = context.DeadlineExceeded // so that the next request starts with another node
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+		cancel(cause)
+	}()
+	return ctx, func() { cancel(nil) }
+}
+
+// lastFailure is the error of the latest failed attempt of a request. A call whose context ends while its batch
+// continues reports it as the probable cause. anyNode finds it in the request's context, under lastFailureKey.
+type lastFailure struct{ err atomic.Pointer[error] }
+
+type lastFailureKey struct{}
+
+func (l *lastFailure) set(err error) { l.err.Store(&err) }
+
+func (l *lastFailure) get() error {
+	if err := l.err.Load(); err != nil {
+		return *err
+	}
+	return nil
+}

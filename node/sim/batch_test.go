@@ -1,0 +1,49 @@
+package sim
+
+import (
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+// One of 200 concurrent payments from an account is an overdraft. The others share a few blocks, and never wait for
+// the missing nonce, whichever node the client uses.
+func TestRejectionEndsTheWaitBehindIt(t *testing.T) {
+	const calls = 200
+	inShop(t, 1, 2*ms, nil, func(s *shop) {
+		users := s.newUsers()
+		defer closeAll(users)
+		for _, u := range users {
+			for _, overdraft := range []int{1, 10, calls - 2} {
+				sender := u.NewSender((<-s.payers).key)
+				start, height := time.Now(), s.leader().node().Status().Height
+				var wg sync.WaitGroup
+				for i := range calls {
+					payment, want := client.Transfer{To: s.receiver, Amount: "1"}, error(nil)
+					if i == overdraft {
+						payment.Amount, want = "1000000000000000", client.ErrRejected
+					}
+					wg.Go(func() {
+						if _, err := sender.Transfer(s.t.Context(), payment); !errors.Is(err, want) {
+							s.t.Errorf("%s: call %d: got %v, want %v", u.first.id, i, err, want)
+						} else if err == nil {
+							s.paid.Add(1)
+						}
+					})
+					synctest.Wait() // keeps the calls in order
+				}
+				wg.Wait()
+				took, blocks := time.Since(start), s.leader().node().Status().Height-height
+				s.t.Logf("%s, overdraft at %d: %v, %d blocks", u.first.id, overdraft, took, blocks)
+				if took > settings.Default().Limits.AheadWait/4 || blocks > 10 {
+					s.t.Errorf("%s, overdraft at %d: the calls took %v and %d blocks", u.first.id, overdraft, took, blocks)
+				}
+			}
+		}
+	})
+}
