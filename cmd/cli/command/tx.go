@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/ed25519"
+	"crypto/rand"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -192,6 +193,7 @@ type TxFlags struct {
 	chainID   string
 	Genesis   string
 	nonce     uint64
+	salt      string
 	maxHeight uint64
 	dryRun    bool
 	AsJSON    bool
@@ -212,6 +214,8 @@ func (f *TxFlags) Add(cmd *cobra.Command, p *Program) {
 	cmd.Flags().Uint64Var(&f.nonce, "nonce", 0,
 		"nonce of the transaction (default: the account's next one); with a nonce, a repeated "+
 			"command sends the same transaction again")
+	cmd.Flags().StringVar(&f.salt, "salt", "",
+		"salt of a transaction that you resend; requires --nonce (default: random, or none with --nonce)")
 	cmd.Flags().Uint64Var(&f.maxHeight, "max-height", 0,
 		"last height at which the transaction may be executed (default: any)")
 	f.addDryRun(cmd)
@@ -245,6 +249,9 @@ func (f *TxFlags) printReceipt(cmd *cobra.Command, receipt client.Receipt) error
 // Submit signs a transaction with message, and sends it until it is final. With --save or --dry-run it returns
 // errNotSent.
 func (f *TxFlags) Submit(cmd *cobra.Command, message json.RawMessage) (client.Receipt, error) {
+	if f.salt != "" && !cmd.Flags().Changed("nonce") {
+		return client.Receipt{}, errors.New("--salt requires --nonce: with a new nonce, this would be a new transaction")
+	}
 	keys, err := f.keys()
 	if err != nil {
 		return client.Receipt{}, err
@@ -265,8 +272,12 @@ func (f *TxFlags) Submit(cmd *cobra.Command, message json.RawMessage) (client.Re
 		if f.nonce, err = nextNonce(ctx, c, keys.Account); err != nil {
 			return client.Receipt{}, err
 		}
+		f.salt = rand.Text() // an identical command may have read the same nonce
 	}
-	tx, err := client.Build(signed, keys, f.nonce, block.Height(f.maxHeight), message)
+	tx, err := client.Draft{
+		Chain: signed, Nonce: f.nonce, MaxHeight: block.Height(f.maxHeight), Salt: f.salt,
+		Messages: []json.RawMessage{message},
+	}.Sign(keys)
 	if err != nil {
 		return client.Receipt{}, err
 	}
@@ -319,12 +330,22 @@ func nextNonce(ctx context.Context, c *client.Client, pub ed25519.PublicKey) (ui
 // firstAttemptHint follows the advice to send a transaction again. The second process knows nothing of the first one.
 const firstAttemptHint = "if that is refused, this attempt may still be executed until the nonce is used"
 
+// resendFlags returns the flags with which the same command produces the same transaction again.
+func (f *TxFlags) resendFlags() string {
+	if f.salt == "" {
+		return fmt.Sprintf("--nonce %d", f.nonce)
+	}
+	return fmt.Sprintf("--nonce %d --salt %s", f.nonce, f.salt)
+}
+
 // withHint adds a hint to an error.
 func (f *TxFlags) withHint(err error) error {
 	switch {
 	case errors.Is(err, client.ErrUnknownOutcome):
-		return fmt.Errorf("%w; repeat the same command with --nonce %d to learn the outcome; %s", err, f.nonce,
+		return fmt.Errorf("%w; repeat the same command with %s to learn the outcome; %s", err, f.resendFlags(),
 			firstAttemptHint)
+	case errors.Is(err, client.ErrEarlierAttempt):
+		return fmt.Errorf("%w; to try again without paying twice, repeat the same command with %s", err, f.resendFlags())
 	case client.IsCode(err, api.CodeReceiptGone):
 		return fmt.Errorf("%w; look at the balances, or for nonce %d in an export of the old blocks", err, f.nonce)
 	case client.IsCode(err, api.CodeBadNonce):

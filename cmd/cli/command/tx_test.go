@@ -6,8 +6,10 @@ import (
 	"encoding/json"
 	"net/http"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -87,8 +89,8 @@ func TestTransferPayload(t *testing.T) {
 	tx := node.txs[0]
 	want := `{"chain_id":"here","genesis":"` + block0.Hash().String() + `","public_key":"` +
 		hex.EncodeToString(config.PublicKey(key)) +
-		`","nonce":7,"messages":[{"type":"transfer","to":"` + receiver + `","asset":"native","amount":"5"}]}`
-	if string(tx.Payload) != want {
+		`","nonce":7,"messages":[{"type":"transfer","to":"` + receiver + `","asset":"native","amount":"5"}],"salt":"SALT"}`
+	if regexp.MustCompile(`"salt":"\w{26}"`).ReplaceAllString(string(tx.Payload), `"salt":"SALT"`) != want {
 		t.Errorf("payload is %s, want %s", tx.Payload, want)
 	}
 	if !tx.Verify(config.PublicKey(key)) {
@@ -105,6 +107,32 @@ func TestTransferPayload(t *testing.T) {
 	clitest.MustHave(t, string(node.txs[1].Payload), `"chain_id":"there"`, `"genesis":"0a0a`, `"nonce":0`,
 		`"asset":"gold"`,
 		`"max_height":99`)
+}
+
+// Two identical commands are two transactions, and the flags in the error resend exactly the first.
+func TestResendAfterUnknownOutcome(t *testing.T) {
+	file, _ := newKeyFile(t)
+	transfer := func(node *fakeNode, more ...string) []string {
+		return append([]string{
+			"tx", "transfer", "--api", clitest.Serve(t, node.serve), "--key", file, "--to", receiver, "--amount", "5",
+		}, more...)
+	}
+	var first atomic.Pointer[block.Tx]
+	timeOut := refusal(t, http.StatusGatewayTimeout, api.CodeUnknownOutcome, "took too long")
+	slow := &fakeNode{t: t, answer: func(w http.ResponseWriter, tx *block.Tx) {
+		first.Store(tx)
+		timeOut(w, tx)
+	}}
+	message := refused(t, transfer(slow, "--timeout", "2s")...)
+	flags := strings.Fields(regexp.MustCompile(`--nonce \d+ --salt \w+`).FindString(message))
+
+	well := &fakeNode{t: t, answer: final(t)}
+	good(t, transfer(well, flags...)...)
+	good(t, transfer(well)...)
+	if resent, second := well.txs[0].Hash(), well.txs[1].Hash(); resent != first.Load().Hash() || second == resent {
+		t.Errorf("first %s, resent with %q %s, second payment %s", first.Load().Hash(), flags, resent, second)
+	}
+	clitest.MustHave(t, refused(t, transfer(well, "--salt", "x")...), "--salt requires --nonce")
 }
 
 func TestSendAnyMessage(t *testing.T) {
@@ -149,7 +177,7 @@ func TestTransferRefusals(t *testing.T) {
 		},
 		"unknown outcome": {
 			refusal(t, http.StatusGatewayTimeout, api.CodeUnknownOutcome, "took too long"),
-			[]string{"outcome", "--nonce 7"},
+			[]string{"outcome", "--nonce 7 --salt "},
 		},
 		"no leader": {
 			refusal(t, http.StatusServiceUnavailable, api.CodeNoLeader, "no leader"),

@@ -25,13 +25,17 @@ next_nonce() {
 		END { for (n = 0; height[n]; n++); print n }' journal
 }
 
-# pay sends one payment after the other, until the file closed exists. It signs each payment once. Payment 0 has the
-# same bytes as the first payment of the guide, so the journal gets that receipt too.
+# pay sends one payment after the other, until the file closed exists. It signs each payment once. Payment 0 is the
+# first payment of the guide, which it copies from block 1, so the journal gets that receipt too.
 pay() {
-	local nonce payee api receipt hash height block
+	local nonce payee first api receipt hash height block
 	nonce=$(next_nonce)
 	payee=$(baton key show --key you.json)
 	mkdir -p signed
+	if [[ ! -e signed/0 ]]; then
+		first=$(get "$(head -n 1 nodes)/v1/blocks/1" | grep -oP '"payload":".*?","signature":"\w+"')
+		echo "{$first}" >signed/0
+	fi
 	until [[ -e closed && ! -e signed/$nonce ]]; do
 		sleep 0.2 # the rate of the payments
 		api=$(shuf nodes | paste -sd,)
