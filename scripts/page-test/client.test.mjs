@@ -100,7 +100,7 @@ for (const [place, call] of Object.entries(places)) {
         const hedgeMs = name.includes('silent') ? 300 : 30_000;
         const reset = async () => fund(await call(newClient, { nodes: nodes.map((n) => n.url), trust, hedgeMs }));
         await reset();
-        await scenario({ cluster, nodes, call, fund, reset });
+        await scenario({ cluster, nodes, call, fund, reset, note: (text) => t.diagnostic(text) });
       });
     }
   });

@@ -65,10 +65,12 @@ export async function checkOpenAPI(node, sender) {
     assert.equal(code, message.type === 'withdraw' ? 'malformed' : 'rejected', message.type); // there is no bridge
   }
 
-  const tx = await sender.sign([
+  const messages = [
     { type: 'offer', asset: 'gold', count: 2, price: 1 },
     { type: 'buy', asset: 'gold', count: 1, limit: 1 },
-  ]);
+  ];
+  // A hook that throws keeps the sender from sending the signed transaction.
+  const tx = await sender.send(messages, { hook: (_, next) => Promise.reject(next) }).catch((next) => next);
   expect(named('Payload'), JSON.parse(tx.payload));
   await ask(submit, `${submit}?dry_run=1`, 200, tx);
   await ask(submit, `${submit}?wait=accepted`, 202, tx);

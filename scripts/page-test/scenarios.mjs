@@ -144,17 +144,15 @@ export const scenarios = {
     assert.equal((await call(account)).balances.native, '999');
   },
 
-  async 'a node keeps a rejected payment, and submits it before the user tries again'({ nodes, call, cluster, fund }) {
-    const payMuch = ({ me }, to) => me.tx.transfer({ to, asset: 'native', amount: '1001' }).catch((e) => e.code);
-    assert.equal(await call(payMuch, bob), 'rejected');
-    const { public_key: id } = await call(account);
-    await fund(id);
-    await fund(id);
+  async 'a node keeps a stored payment that was rejected, and submits it later'({ nodes, call, cluster, fund }) {
+    const payMuch = ({ me }, to) =>
+      me.tx.transfer({ to, asset: 'native', amount: '1001' }, { hook() {} }).catch((e) => e.name);
+    assert.equal(await call(payMuch, bob), 'RejectedError');
+    await fund((await call(account)).public_key);
     const { body } = nodes[0].requests.find(isSubmit);
     const late = await (await fetch(`${cluster.nodes[0].url}/v1/transactions`, { method: 'POST', body })).json();
-    assert.equal((await call(payMuch, bob)).hash, late.hash);
-    await call(pay, bob);
-    assert.equal((await call(account)).balances.native, '1998');
+    assert.equal(late.error.code, 'bad_nonce');
+    assert.equal((await call(account)).balances.native, '2000');
   },
 
   async 'a node executes a payment and says, as the others do, that it had no effect'({ nodes, call }) {
@@ -196,7 +194,7 @@ export const scenarios = {
     assert.equal((await call(pay, bob)).events[0].fields.amount, '1');
   },
 
-  async 'all answers are lost: the sender keeps the bytes'({ nodes, call }) {
+  async 'all answers are lost: the error carries the transaction'({ nodes, call }) {
     for (const node of nodes) {
       node.answer = async (request, forward) => {
         const real = await forward();
@@ -207,11 +205,12 @@ export const scenarios = {
       (own, to) =>
         own.me.tx
           .transfer({ to, asset: 'native', amount: '1' }, (own.stop = new AbortController()))
-          .catch((e) => e.name),
+          .catch((e) => ({ name: e.name, transaction: e.transaction })),
       bob,
     );
-    assert.equal(failure, 'UnknownOutcomeError');
+    assert.equal(failure.name, 'UnknownOutcomeError');
     for (const node of nodes) node.answer = (_, forward) => forward();
+    await call(({ me }, transaction) => me.resume(transaction), failure.transaction);
     await call(pay, bob);
     assert.equal((await call(account)).balances.native, '998');
     assert.equal(
@@ -254,6 +253,66 @@ export const scenarios = {
     assert.equal(amounts, '985');
   },
 
+  async 'two copies of a service make equal payments'({ call }) {
+    const hashes = await call(async ({ client, me, key }, to) => {
+      const copies = [me, client.sender(key)];
+      const receipts = [];
+      for (let i = 0; i < 5; i++)
+        receipts.push(...(await Promise.all(copies.map((s) => s.tx.transfer({ to, asset: 'native', amount: '5' })))));
+      return receipts.map((r) => r.hash);
+    }, bob);
+    assert.deepEqual([new Set(hashes).size, (await call(account)).balances.native], [10, '950']);
+  },
+
+  async '200 equal orders are stored, paid, and resumed after a restart'({ call }) {
+    const { paid, resumed } = await call(async ({ client, me, key }, to) => {
+      const stored = [];
+      const order = (_, i) =>
+        me.tx.transfer({ to, asset: 'native', amount: '1' }, { hook: (_, tx) => void (stored[i] = JSON.stringify(tx)) });
+      const hashes = async (calls) => (await Promise.all(calls)).map((r) => r.hash);
+      const paid = await hashes(Array.from({ length: 200 }, order));
+      const restarted = client.sender(key);
+      return { paid, resumed: await hashes(stored.map((tx) => restarted.resume(JSON.parse(tx)))) };
+    }, bob);
+    assert.deepEqual([new Set(paid).size, (await call(account)).balances.native], [200, '800']);
+    assert.deepEqual(resumed, paid);
+  },
+
+  async 'after an outage, each caller of a shared sender gets its own outcome'({ nodes, call }) {
+    const amounts = ['1', '2', '5000', '4'];
+    for (const node of nodes)
+      node.answer = (request, forward) => (isSubmit(request) ? call((own) => own.stop.abort()).then(down) : forward());
+    const open = await call(
+      (own, { to, amounts }) => {
+        own.stop = new AbortController();
+        const send = (amount) => own.me.tx.transfer({ to, asset: 'native', amount }, own.stop);
+        return Promise.all(amounts.map((amount) => send(amount).catch((e) => e.transaction)));
+      },
+      { to: bob, amounts },
+    );
+    for (const node of nodes) node.answer = (_, forward) => forward();
+    const resumeAll = ({ me }, open) =>
+      Promise.all(open.map((tx) => me.resume(tx).then((r) => r.events[0].fields.amount, (e) => e.name)));
+    assert.deepEqual(await call(resumeAll, open), ['1', '2', 'RejectedError', '4']);
+    assert.equal((await call(account)).balances.native, '993');
+  },
+
+  async '200 concurrent calls, of which the eleventh is an overdraft'({ nodes, call, note }) {
+    const before = await call(account);
+    const results = await call(({ me }, to) => {
+      const send = (_, i) => me.tx.transfer({ to, asset: 'native', amount: i === 10 ? '5000' : '1' });
+      return Promise.all(Array.from({ length: 200 }, send).map((sent) => sent.then((r) => r.height, (e) => e.name)));
+    }, bob);
+    const after = await call(account);
+    const blocks = after.height - before.height;
+    const blockReads = nodes.flatMap((node) => node.requests).filter((r) => r.url.startsWith('/v1/blocks/')).length;
+    note(`${blocks} blocks, ${blockReads} block reads`);
+    assert.deepEqual(results.splice(10, 1), ['RejectedError']);
+    assert.ok(results.every(Number.isInteger));
+    assert.deepEqual([after.balances.native, after.nonce], ['801', 200]);
+    assert.ok(blocks <= 10 && blockReads <= blocks);
+  },
+
   async 'a dry run, and a rejection'({ nodes, call }) {
     const tried = await call(({ me }, to) => me.dryRun.transfer({ to, asset: 'gold', amount: '100' }), bob);
     const { public_key: id, nonce } = await call(account);
@@ -267,6 +326,7 @@ export const scenarios = {
       await call(({ me }) => me.tx.buy({ asset: 'silver', count: 1, limit: 1 }).catch((e) => e.code)),
       'rejected',
     );
+    assert.equal((await call(account)).nonce, 0, 'a lone rejection needs no no-op');
   },
 
   async 'streams that break'(c) {

@@ -6,7 +6,7 @@ import type { Client } from './client.js';
 import { check } from './errors.js';
 import { pause } from './http.js';
 import { isSafeKey } from './keys.js';
-import type { Sender } from './sender.js';
+import type { SendOptions, Sender } from './sender.js';
 import type { Application, CallOptions, Int, Untyped } from './types.js';
 import type { WalletSigner } from './wallet.js';
 
@@ -119,7 +119,7 @@ export class Bridge<A extends Application = Untyped> {
    */
   async withdraw(
     what: { asset: string; amount: string | bigint; to?: string; minReceived?: string | bigint },
-    options?: CallOptions,
+    options?: SendOptions,
   ): Promise<Int> {
     const message = {
       type: 'withdraw',

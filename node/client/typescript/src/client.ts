@@ -1,13 +1,14 @@
 import { accountOf } from './accounts.js';
 import { digest, utf8 } from './bytes.js';
-import { UnavailableError, UnknownOutcomeError, check, hasCode, verifying } from './errors.js';
+import { UnavailableError, check, hasCode } from './errors.js';
 import { type EventOptions, EventStream } from './events.js';
 import { pause, textOf, within } from './http.js';
 import { parse, stringify } from './json.js';
 import type { Signer } from './keys.js';
-import { type NodeOptions, Nodes, type Question, backoffMs } from './nodes.js';
+import { type NodeOptions, Nodes, type Question, backoffMs, unwrap } from './nodes.js';
+import { SendQueue } from './sendqueue.js';
 import { type Arguments, Sender, type SenderOptions, methods } from './sender.js';
-import { transactionHash } from './transaction.js';
+import { Submitter, checkInBlock, receiptKey, receiptOf } from './submitter.js';
 import type {
   Account,
   Application,
@@ -27,7 +28,7 @@ import { Verifier } from './verifier.js';
 export interface Options extends NodeOptions {
   /** The chain, from a source that you trust. The default is what the witnesses agree on at the first call. */
   trust?: Trust;
-  /** The time after which a call gives up. The default is 60000. */
+  /** The time after which a call gives up. The default is 60000. A sender does not count the time for signing. */
   timeoutMs?: number;
 }
 
@@ -55,18 +56,22 @@ export class Client<A extends Application = Untyped> {
 
   readonly #nodes: Nodes;
   readonly #verifier: Verifier;
+  readonly #submitter: Submitter;
   readonly #timeoutMs: number;
 
   /** It does not connect yet. */
   constructor(options: Options) {
     this.#nodes = new Nodes(options);
     this.#verifier = new Verifier(this.#nodes, options.trust);
+    this.#submitter = new Submitter(this.#nodes, this.#verifier);
     this.#timeoutMs = options.timeoutMs ?? 60_000;
   }
 
   /** Returns a sender of transactions that a key signs. */
   sender(key: Signer, options: SenderOptions = {}): Sender<A> {
-    return new Sender(this, key, options);
+    const account = options.account ? accountOf(options.account) : key.publicKey;
+    const keys: [Signer, ...Signer[]] = [key, ...(options.cosigners ?? [])];
+    return new Sender(this, new SendQueue(this.#submitter, account, keys, this.#timeoutMs));
   }
 
   /** Returns the identity of the chain. */
@@ -106,21 +111,16 @@ export class Client<A extends Application = Untyped> {
    *
    * When time is over it throws an UnknownOutcomeError, or an UnavailableError if no node was asked.
    */
-  submit(tx: Transaction, options?: CallOptions): Promise<Receipt<A>> {
-    return this.#call(options, async (signal) => {
-      const receipt = await this.#agreeOnReceipt(transactionHash(tx), signal, tx);
-      try {
-        await this.#checkInBlock(receipt, signal).catch(async (e) => {
-          if (!hasCode(e, 'not_found') || this.#nodes.witnesses === 1) throw e;
-          // Receipts outlast pruned blocks. The state still proves that the nonce is used.
-          const { account, public_key, nonce } = parse(tx.payload);
-          if ((await this.#verifier.account((account ?? public_key).toLowerCase(), signal)).nonce <= nonce) throw e;
-        });
-      } catch (cause) {
-        throw new UnknownOutcomeError(tx, cause);
-      }
-      return receipt;
-    });
+  async submit(tx: Transaction, options?: CallOptions): Promise<Receipt<A>> {
+    return unwrap((await this.submitAll([tx], options))[0]);
+  }
+
+  /**
+   * Sends any number of transactions in order, as batches. Like `Promise.allSettled`, it returns a result for each:
+   * what `submit` would return or throw. The transactions are independent, except through the nonces of an account.
+   */
+  submitAll(transactions: Transaction[], options?: CallOptions): Promise<PromiseSettledResult<Receipt<A>>[]> {
+    return this.#call(options, (signal) => this.#submitter.submitAll<A>(transactions, signal));
   }
 
   /**
@@ -131,7 +131,7 @@ export class Client<A extends Application = Untyped> {
     return this.#call(options, async (signal) => {
       check(/^[0-9a-f]{64}$/i.test(hash), 'a hash has 64 hex digits');
       const receipt = await this.#agreeOnReceipt(hash.toLowerCase(), signal);
-      await this.#checkInBlock(receipt, signal);
+      await checkInBlock(receipt, await this.#verifier.block(receipt.height, signal), this.#nodes);
       return receipt;
     });
   }
@@ -161,42 +161,18 @@ export class Client<A extends Application = Untyped> {
     return this.#call(options, async (signal) => (await this.#nodes.agree({ ...question, single: true }, signal))[0]);
   }
 
-  async #agreeOnReceipt(hash: string, signal: AbortSignal, transaction?: Transaction): Promise<Receipt<A>> {
-    const body =
-      transaction &&
-      stringify({ payload: transaction.payload, signature: transaction.signature, signatures: transaction.signatures });
-    const [text] = await this.#nodes.agree<string>(
+  async #agreeOnReceipt(hash: string, signal: AbortSignal): Promise<Receipt<A>> {
+    const [receipt] = await this.#nodes.agree<Receipt<A>>(
       {
-        transaction,
-        history: !transaction,
-        ask: async (node, signal) => {
-          const url = `${node}/v1/transactions${body ? '' : `/${hash}`}`;
-          const text = await textOf(await this.#nodes.request(url, signal, body));
-          await verifying(node, () => check(parse(text).hash === hash, 'the receipt is for another transaction'));
-          return text;
-        },
-        key(text) {
-          const { height, index, block_hash, events = [] } = parse(text); // a newer node may have more fields
-          return JSON.stringify([height, index, block_hash, events], (_, v) =>
-            typeof v === 'bigint' ? [typeof v, `${v}`] : v,
-          );
-        },
+        history: true,
+        ask: async (node, signal) =>
+          receiptOf(node, await this.#nodes.getJSON(`${node}/v1/transactions/${hash}`, signal), hash),
+        key: receiptKey,
         refuted: () => true,
       },
       signal,
     );
-    const { height, index, block_hash, events = [] } = parse(text);
-    return { hash, height, index, block_hash, events };
-  }
-
-  async #checkInBlock(receipt: Receipt<A>, signal: AbortSignal): Promise<void> {
-    const block = await this.#verifier.block(receipt.height, signal);
-    await verifying(this.#nodes.order[0], () =>
-      check(
-        block.hash === receipt.block_hash && block.transactions[receipt.index]?.hash === receipt.hash,
-        'the block does not have the transaction',
-      ),
-    );
+    return receipt;
   }
 
   async #query(path: string, args: object | undefined, signal: AbortSignal): Promise<unknown> {

@@ -8,6 +8,11 @@ export class ApiError extends Error {
    * its max_height has passed.
    */
   earlierAttempt = false;
+  /**
+   * The account's next nonce, with the code bad_nonce. If it is higher than the transaction's nonce, a different
+   * transaction has used that nonce. If it is lower, the nonces in between are missing.
+   */
+  expectedNonce: number | undefined;
 
   /**
    * `code` is empty if the answer did not come from a node. `retryAfterMs` is 0 without that header. `appCode` is the
@@ -25,12 +30,24 @@ export class ApiError extends Error {
   }
 }
 
+/** A sender's final rejection: the transaction was not executed, and no node will execute it. */
+export class RejectedError extends ApiError {
+  override name = 'RejectedError';
+
+  constructor(reason: ApiError) {
+    super(reason.status, reason.code, reason.message, reason.retryAfterMs, reason.appCode, reason.retryable);
+  }
+}
+
 /** Time ran out before enough nodes gave the same valid answer. A transaction was not sent. */
 export class UnavailableError extends Error {
   override name = 'UnavailableError';
 }
 
-/** The transaction may or may not become final. Submit it again: never sign its messages with another nonce. */
+/**
+ * The transaction may have been executed, or may still be. Pass it to `Sender.resume` or `Client.submit`. Do not send
+ * its messages again, because both transactions could be executed. `cause` says why the call stopped.
+ */
 export class UnknownOutcomeError extends Error {
   override name = 'UnknownOutcomeError';
 
@@ -38,9 +55,12 @@ export class UnknownOutcomeError extends Error {
     readonly transaction: Transaction,
     cause: unknown,
   ) {
-    super('the outcome of the transaction is unknown: submit the same transaction again', { cause });
+    super(`the outcome of the transaction is unknown: ${messageOf(cause)}`, { cause });
   }
 }
+
+/** The witnesses agree on a receipt, but the signed block does not confirm it. */
+export class UnconfirmedReceiptError extends UnknownOutcomeError {}
 
 /** An answer of `node` is false or old. The client reports it to `onLie`, and asks another node. */
 export class VerificationError extends Error {
@@ -50,9 +70,12 @@ export class VerificationError extends Error {
     readonly node: string,
     cause: unknown,
   ) {
-    super(`${node}: ${cause instanceof Error ? cause.message : cause}`, { cause });
+    super(`${node}: ${messageOf(cause)}`, { cause });
   }
 }
+
+/** Returns the message of anything that was thrown. Wallets throw plain objects. */
+export const messageOf = (e: unknown): string => String((e as Error | undefined)?.message ?? e);
 
 export function check(ok: unknown, problem: string): asserts ok {
   if (!ok) throw new Error(problem);
@@ -74,14 +97,14 @@ export const refusesToken = (e: unknown): boolean => hasCode(e, 'bad_token', 'mi
 
 /** These refusals depend on the state or on the node, so another copy of the transaction may succeed. */
 export const rejectsCopy = (e: unknown): boolean =>
-  hasCode(e, 'rejected', 'bad_nonce', 'malformed', 'bad_signature', 'wrong_chain');
+  hasCode(e, 'rejected', 'bad_nonce', 'malformed', 'too_large', 'bad_signature', 'wrong_chain');
 
 /**
  * Reports whether a node has refused the request without a look at the transaction, for example for the token or the
  * host name. That says nothing about an earlier attempt.
  */
 export const refusesRequest = (e: unknown): boolean =>
-  e instanceof ApiError && !rejectsCopy(e) && !hasCode(e, 'too_large', 'receipt_gone');
+  e instanceof ApiError && !rejectsCopy(e) && !hasCode(e, 'receipt_gone');
 
 /** Returns what the failure of one attempt means. "final" is an answer about the request itself. */
 export function outcomeOf(e: unknown): 'final' | 'no_effect' | 'unknown' {

@@ -1,7 +1,7 @@
 // One request to one node. Only a token needs a header, so a browser sends other requests without a preflight.
 import { ApiError, check } from './errors.js';
 
-const maxAnswerChars = 16 << 20;
+export const maxAnswerChars = 16 << 20;
 
 /** Calls `run` with a signal that is aborted with `parent`, after `ms`, and when `run` ends. */
 export async function within<T>(
@@ -84,15 +84,21 @@ export async function request(url: string, signal: AbortSignal, token?: string, 
   const error = await textOf(response)
     .then((text) => JSON.parse(text).error)
     .catch(() => undefined);
-  const seconds = Math.min(Math.max(Number(response.headers.get('Retry-After')) || 0, 0), 60);
-  throw new ApiError(
-    response.status,
+  throw errorOf(response.status, error, response.headers.get('Retry-After'));
+}
+
+/** Converts the `error` object of a response, or of one element of a batch. `retryAfter` is in seconds. */
+export function errorOf(status: number, error: any, retryAfter: unknown): ApiError {
+  const e = new ApiError(
+    status,
     String(error?.code ?? ''),
-    String(error?.message ?? `status ${response.status}`),
-    1000 * seconds,
+    String(error?.message ?? `status ${status}`),
+    1000 * Math.min(Math.max(Number(retryAfter) || 0, 0), 60),
     String(error?.app_code ?? ''),
     error?.retryable === true,
   );
+  if (Number.isSafeInteger(error?.expected_nonce) && error.expected_nonce >= 0) e.expectedNonce = error.expected_nonce;
+  return e;
 }
 
 /** An entry of a stream of server-sent events. One without data gives only the position. */

@@ -1,10 +1,10 @@
 export { accountOf } from './accounts.js';
 export { Bridge, type BridgeConfig, type BridgeOptions, type DepositState, type WithdrawalState } from './bridge.js';
 export { Client, type Options } from './client.js';
-export { ApiError, UnavailableError, UnknownOutcomeError, VerificationError } from './errors.js';
+export { ApiError, RejectedError, UnavailableError, UnknownOutcomeError, VerificationError } from './errors.js';
 export type { EventOptions } from './events.js';
 export { generateKey, keyFromFile, storedKey, type KeyFile, type Signer } from './keys.js';
-export type { Sender, SenderOptions, SendOptions } from './sender.js';
+export type { ResumeOptions, Sender, SenderOptions, SendOptions } from './sender.js';
 export { signTransaction, transactionHash, type Draft } from './transaction.js';
 export type * from './types.js';
 export { walletSigner, type EthereumProvider, type WalletSigner } from './wallet.js';

@@ -32,8 +32,14 @@ export function parseKeepingSource(text: string): any {
   return read(next());
 }
 
+/** JSON that `stringify` copies unchanged. */
+export class RawJSON {
+  constructor(readonly text: string) {}
+}
+
 /** Returns the JSON of a value without white space. It throws a RangeError for a number that may have been rounded. */
 export function stringify(value: any): string {
+  if (value instanceof RawJSON) return value.text;
   if (typeof value === 'bigint') return String(value);
   if (typeof value === 'number' && !(Math.abs(value) <= Number.MAX_SAFE_INTEGER)) {
     throw new RangeError(`${value} is not exact as a number: use a bigint`);

@@ -6,6 +6,7 @@ import {
   VerificationError,
   check,
   hasCode,
+  messageOf,
   outcomeOf,
   refusesRequest,
   refusesToken,
@@ -14,6 +15,7 @@ import {
 import { Estimator, longestMs } from './hedge.js';
 import { type Frame, child, frames, pause, request, textOf, within } from './http.js';
 import { parse } from './json.js';
+import { nonceOf } from './transaction.js';
 import type { Transaction } from './types.js';
 
 export interface NodeOptions {
@@ -57,8 +59,16 @@ export interface Question<T> {
   transaction?: Transaction;
 }
 
-/** The state of one node during a question. */
-interface Target<T> {
+/** Several questions that share their requests, such as the transactions of a batch. Each is decided separately. */
+export interface Questions<T> extends Omit<Question<T>, 'ask' | 'transaction'> {
+  /** One element for each question: the transaction that it sends, if any. */
+  transactions: (Transaction | undefined)[];
+  /** Asks one node the questions with the given indexes, and returns a result for each. */
+  ask(node: string, signal: AbortSignal, indexes: number[]): Promise<PromiseSettledResult<T>[]>;
+}
+
+/** The state of one node during a call. */
+interface Target {
   node: string;
   tries: number;
   /** When the newest attempt began, and how long it took until its answer. */
@@ -67,12 +77,29 @@ interface Target<T> {
   /** When the running attempt counts as slow. Undefined while none runs. */
   slowAt?: number;
   readyAt: number;
-  answer?: { key: string; value?: T; refusal?: ApiError };
-  mayHaveTransaction?: boolean;
+}
+
+/** One node's final response to one question. */
+interface Answer<T> {
+  from: Target;
+  key: string;
+  value?: T;
+  refusal?: ApiError;
+}
+
+/** The state of one question. */
+interface Tally<T> {
+  index: number;
+  transaction: Transaction | undefined;
+  /** The latest answer of each node. */
+  answers: Map<Target, Answer<T>>;
+  asked: boolean;
+  /** The number of attempts that are running, have an unknown outcome, or have succeeded. */
+  unrefused: number;
 }
 
 /** It exceeds the 30 s after which a node answers unknown_outcome. */
-const attemptMs = 40_000;
+export const attemptMs = 40_000;
 
 /** Returns the wait before a node is used again. It doubles from 100 ms to 3 s, and half of it is random. */
 export function backoffMs(tries: number, failure?: unknown): number {
@@ -84,11 +111,14 @@ export class Nodes {
   /** The nodes that have agreed last come first. */
   order: string[];
   readonly witnesses: number;
+  /** Why the latest attempt failed, until the nodes next agree. It is the probable cause of a timeout. */
+  lastFailure: unknown;
   readonly #hedgeMs: number | undefined;
   /** Each kind has its own latency: a slow disk delays only writes, and a search takes longer than a balance. */
   readonly #reads = new Estimator();
   readonly #historyReads = new Estimator();
   readonly #writes = new Estimator();
+  readonly #batchWrites = new Estimator();
   readonly #token: string | undefined;
   readonly #onLie: (lie: VerificationError) => void;
 
@@ -132,40 +162,52 @@ export class Nodes {
    * Returns the answers that agree, or none if the question has `once` and the nodes disagree. It throws the ApiError
    * on which the nodes agree. When the signal is aborted, it throws an UnavailableError or an UnknownOutcomeError.
    */
-  async agree<T>(q: Question<T>, parent: AbortSignal): Promise<T[]> {
+  async agree<T>(q: Question<T>, signal: AbortSignal): Promise<T[]> {
+    const ask = (node: string, signal: AbortSignal) => Promise.allSettled([q.ask(node, signal)]);
+    return unwrap((await this.agreeOnEach({ ...q, transactions: [q.transaction], ask }, signal))[0]);
+  }
+
+  /** Returns what `agree` would return or throw for each question. Only undecided questions are asked again. */
+  async agreeOnEach<T>(q: Questions<T>, parent: AbortSignal): Promise<PromiseSettledResult<T[]>[]> {
     const { signal, end } = child(parent);
-    const targets: Target<T>[] = this.order.map((node) => ({ node, tries: 0, sentAt: 0, tookMs: 0, readyAt: 0 }));
+    const targets: Target[] = this.order.map((node) => ({ node, tries: 0, sentAt: 0, tookMs: 0, readyAt: 0 }));
+    const tallies = q.transactions.map(
+      (transaction, index): Tally<T> => ({ index, transaction, answers: new Map(), asked: false, unrefused: 0 }),
+    );
     const running = new Set<Promise<unknown>>();
     const hedgeMs = (this.#hedgeMs ?? this.#latenciesOf(q).delayMs()) * 2 ** (q.round ?? 0);
     let lastFailure: unknown;
     try {
       while (!signal.aborted) {
-        const answered = targets.filter((t) => t.answer);
-        const groups = answered.map((t) => answered.filter((other) => other.answer!.key === t.answer!.key));
-        const lacks = (group: Target<T>[]) =>
-          (q.single && !group[0]?.answer!.refusal ? 1 : this.witnesses) - group.length;
-        const enough = groups.filter((group) => lacks(group) <= 0);
-        const agreed = enough.find((group) => !group[0].answer!.refusal) ?? enough[0];
+        const open = tallies.filter((tally) => !this.#agreed(q, tally));
         const now = performance.now();
-        if (agreed) {
-          const patienceMs = agreed[0].answer!.refusal ? refusalWaitsUntil(q, agreed, targets, hedgeMs) - now : 0;
-          if (patienceMs <= 0) return this.#conclude(q, agreed, targets);
+        if (open.length === 0) {
+          const agreed = tallies.map((tally) => this.#agreed(q, tally)!);
+          const refused = agreed.filter(([answer]) => answer.refusal);
+          const patienceMs = Math.max(...refused.map((group) => refusalWaitsUntil(q, group, targets, hedgeMs))) - now;
+          if (patienceMs <= 0) {
+            this.#learn(q, agreed, tallies, targets);
+            return tallies.map((tally, i) => this.#conclude(q, tally, agreed[i]));
+          }
           await pause(signal, patienceMs, Promise.race(running));
           continue;
         }
 
-        const disagree = groups.some((group) => group.length < answered.length);
+        // The first undecided question determines which node to ask. The others travel with it.
+        const groups = groupsOf(open[0]);
+        const disagree = groups.some((group) => group.length < groups.length);
         const awaited = targets.map((t) => t.slowAt ?? 0).filter((slowAt) => slowAt > now);
-        if (disagree && q.once && awaited.length === 0 && targets.every((t) => t.tries > 0)) return [];
-        if (disagree) lastFailure = new Error('the nodes give different answers');
-        const wanted = awaited.length < Math.min(lacks([]), ...groups.map(lacks));
-        const idle = targets.filter((t) => t.slowAt === undefined && (!t.answer || disagree));
+        if (disagree && q.once && awaited.length === 0 && targets.every((t) => t.tries > 0))
+          return tallies.map(() => ({ status: 'fulfilled', value: [] }));
+        if (disagree) this.lastFailure = lastFailure = new Error('the nodes give different answers');
+        const wanted = awaited.length < Math.min(...[[], ...groups].map((group) => this.#lacks(q, group)));
+        const idle = targets.filter((t) => t.slowAt === undefined && (!open[0].answers.has(t) || disagree));
         const next = wanted ? idle.sort((a, b) => a.readyAt - b.readyAt)[0] : undefined;
         if (next && next.readyAt <= now) {
           // The more nodes are silent, the likelier it is that the whole cluster is slow. So each one doubles the wait.
           next.slowAt = now + hedgeMs * 2 ** (running.size - awaited.length);
-          const attempt = this.#attempt(q, next, signal).then((failure) => {
-            lastFailure = failure ?? lastFailure;
+          const attempt = this.#attempt(q, next, open, signal).then((failure) => {
+            if (failure && !signal.aborted) this.lastFailure = lastFailure = failure;
             running.delete(attempt);
           });
           running.add(attempt);
@@ -178,83 +220,142 @@ export class Nodes {
     }
     // Otherwise a caller whose timeouts are shorter than the hedge would only ever ask the same silent node. A call
     // that was cancelled says nothing about the nodes.
-    if (parent.reason?.name === 'TimeoutError') this.#preferAnswering(targets);
+    if (parent.reason?.name === 'TimeoutError') this.#preferAnswering(targets, tallies);
     const cause = lastFailure ?? parent.reason;
-    // A node that has the bytes can submit them, whatever it has answered.
-    if (q.transaction && targets.some((t) => t.tries > 0)) throw new UnknownOutcomeError(q.transaction, cause);
-    throw new UnavailableError(`too few nodes gave a valid answer: ${(cause as Error)?.message}`, { cause });
+    return tallies.map((tally) => {
+      const agreed = this.#agreed(q, tally);
+      if (agreed && tally.transaction) return this.#conclude(q, tally, agreed);
+      // A node that has the bytes can submit them, whatever it has answered.
+      if (tally.transaction && tally.asked) return failed(new UnknownOutcomeError(tally.transaction, cause));
+      return failed(new UnavailableError(`too few nodes gave a valid answer: ${messageOf(cause)}`, { cause }));
+    });
   }
 
-  /** Asks one node and records its answer. Returns the failure, if there is no answer. */
-  async #attempt<T>(q: Question<T>, t: Target<T>, parent: AbortSignal): Promise<unknown> {
-    t.tries++;
-    t.sentAt = performance.now();
-    let failure: unknown;
-    try {
-      const value = await within(parent, attemptMs, (signal) => q.ask(t.node, signal));
-      t.answer = { key: `value ${q.key?.(value)}`, value };
-    } catch (e) {
-      const outcome = outcomeOf(e);
-      if (outcome === 'final') t.answer = { key: `refusal ${(e as ApiError).code}`, refusal: e as ApiError };
-      else failure = e;
-      t.mayHaveTransaction ||= outcome === 'unknown';
-      this.report(e);
+  /** Returns how many more nodes must give the answer of a group. */
+  #lacks<T>(q: Questions<T>, group: Answer<T>[]): number {
+    return (q.single && !group[0]?.refusal ? 1 : this.witnesses) - group.length;
+  }
+
+  /** Returns the answers that decide a question, if enough of them agree. A value overrules a refusal. */
+  #agreed<T>(q: Questions<T>, tally: Tally<T>): Answer<T>[] | undefined {
+    const enough = groupsOf(tally).filter((group) => this.#lacks(q, group) <= 0);
+    return enough.find(([answer]) => !answer.refusal) ?? enough[0];
+  }
+
+  /** Asks one node and records its answers. Returns a failure, if a question got no answer. */
+  async #attempt<T>(q: Questions<T>, from: Target, open: Tally<T>[], parent: AbortSignal): Promise<unknown> {
+    from.tries++;
+    from.sentAt = performance.now();
+    for (const tally of open) {
+      tally.asked = true;
+      tally.unrefused++;
     }
-    t.slowAt = undefined;
-    t.tookMs = performance.now() - t.sentAt;
-    t.readyAt = performance.now() + backoffMs(t.tries, failure);
+    const indexes = open.map((tally) => tally.index);
+    const results = await within(parent, attemptMs, (signal) => q.ask(from.node, signal, indexes)).catch((e) =>
+      open.map(() => failed(e)),
+    );
+    let failure: unknown;
+    for (const [i, tally] of open.entries()) {
+      try {
+        const value = unwrap(results[i]);
+        tally.answers.set(from, { from, key: `value ${q.key?.(value)}`, value });
+      } catch (e) {
+        const outcome = outcomeOf(e);
+        const refusal = e as ApiError;
+        if (outcome === 'final') tally.answers.set(from, { from, key: refusalKey(refusal, tally), refusal });
+        else failure ??= e;
+        if (outcome !== 'unknown') tally.unrefused--;
+      }
+    }
+    this.report(failure);
+    from.slowAt = undefined;
+    from.tookMs = performance.now() - from.sentAt;
+    from.readyAt = performance.now() + backoffMs(from.tries, failure);
     return failure;
   }
 
-  #latenciesOf<T>(q: Question<T>): Estimator {
-    if (q.transaction) return this.#writes;
+  #latenciesOf<T>(q: Questions<T>): Estimator {
+    if (q.transactions[0]) return q.transactions.length > 1 ? this.#batchWrites : this.#writes;
     return q.history ? this.#historyReads : this.#reads;
   }
 
   /** Makes this the order of the next questions, except that the nodes which were asked in vain come last. */
-  #preferAnswering<T>(targets: Target<T>[]): void {
-    const failed = targets.filter((t) => t.tries > 0 && !t.answer);
-    this.order = [...targets.filter((t) => !failed.includes(t)), ...failed].map((t) => t.node);
+  #preferAnswering<T>(targets: Target[], tallies: Tally<T>[]): void {
+    const silent = targets.filter((t) => t.tries > 0 && !tallies.some((tally) => tally.answers.has(t)));
+    this.order = [...targets.filter((t) => !silent.includes(t)), ...silent].map((t) => t.node);
   }
 
-  #conclude<T>(q: Question<T>, agreed: Target<T>[], targets: Target<T>[]): T[] {
-    const others = targets.filter((t) => !agreed.includes(t));
+  /** Updates the order of the nodes and the latency after all questions are decided. */
+  #learn<T>(q: Questions<T>, agreed: Answer<T>[][], tallies: Tally<T>[], targets: Target[]): void {
+    this.lastFailure = undefined;
+    const agreeing = targets.filter((t) => agreed.every((group) => group.some(({ from }) => from === t)));
+    const others = targets.filter((t) => !agreeing.includes(t));
+    const refusals = agreed.map(([answer]) => answer.refusal).filter(Boolean);
     // After a refusal the order stays: a node that lacks the data must not displace one that was slow once.
-    this.#preferAnswering(agreed[0].answer!.refusal ? targets : [...agreed, ...others]);
-    const { refusal } = agreed[0].answer!;
-    // A nonce that is too high is refused only after 2 s. That is no measure of the cluster's speed.
-    if (!hasCode(refusal, 'bad_nonce')) this.#latenciesOf(q).observe(Math.max(...agreed.map((t) => t.tookMs)));
-    if (refusal) {
-      // Only another node can tell the outcome.
-      if (q.transaction && refusesRequest(refusal)) this.#preferAnswering([...others, ...agreed]);
-      const elsewhere = !!q.transaction && targets.some((t) => mayHaveTransaction(t) || t.answer?.value);
-      if (elsewhere && refusesRequest(refusal)) throw new UnknownOutcomeError(q.transaction!, refusal);
+    let order = refusals.length === agreed.length ? targets : [...agreeing, ...others];
+    // Only another node can tell the outcome.
+    if (q.transactions[0] && refusals.some(refusesRequest)) order = [...others, ...agreeing];
+    this.#preferAnswering(order, tallies);
+    // A nonce that is too high may be refused only after 2 s. That is no measure of the cluster's speed.
+    if (!refusals.some((refusal) => hasCode(refusal, 'bad_nonce')))
+      this.#latenciesOf(q).observe(Math.max(...agreed.flat().map(({ from }) => from.tookMs)));
+  }
+
+  #conclude<T>(q: Questions<T>, tally: Tally<T>, agreed: Answer<T>[]): PromiseSettledResult<T[]> {
+    if (agreed[0].refusal) {
+      // Witnesses of a used nonce may name different next nonces. They all vouch for the lowest.
+      const [refusal] = agreed.map((a) => a.refusal!).sort((a, b) => (a.expectedNonce ?? 0) - (b.expectedNonce ?? 0));
+      const elsewhere = !!tally.transaction && tally.unrefused > 0;
+      if (elsewhere && refusesRequest(refusal)) return failed(new UnknownOutcomeError(tally.transaction!, refusal));
       refusal.earlierAttempt = elsewhere && rejectsCopy(refusal);
-      throw refusal;
+      return failed(refusal);
     }
-    const values = agreed.map((t) => t.answer!.value!);
-    for (const { node, answer } of others) {
-      if (answer?.value && q.refuted?.(answer.value, values)) {
-        this.report(new VerificationError(node, 'its answer differs from that of the other nodes'));
+    const values = agreed.map((answer) => answer.value!);
+    for (const answer of tally.answers.values()) {
+      if (answer.value && !agreed.includes(answer) && q.refuted?.(answer.value, values)) {
+        this.report(new VerificationError(answer.from.node, 'its answer differs from that of the other nodes'));
       }
     }
-    return values;
+    return { status: 'fulfilled', value: values };
   }
 }
 
-const mayHaveTransaction = (t: Target<unknown>) => t.mayHaveTransaction || t.slowAt !== undefined;
+export const failed = (reason: unknown): PromiseRejectedResult => ({ status: 'rejected', reason });
+
+/** Returns the value of a result, or throws its reason. */
+export function unwrap<T>(result: PromiseSettledResult<T>): T {
+  if (result.status === 'rejected') throw result.reason;
+  return result.value;
+}
+
+/** Returns, for each answer, all answers that agree with it. */
+function groupsOf<T>(tally: Tally<T>): Answer<T>[][] {
+  const answers = [...tally.answers.values()];
+  return answers.map((answer) => answers.filter((other) => other.key === answer.key));
+}
+
+/**
+ * Returns the part of a refusal on which witnesses must agree, which is everything that a caller acts on. A sender
+ * signs again if the nonce is used, and pays for a no-op for each missing nonce, so one node's word is not enough for
+ * either. A used nonce needs no exact match, because a busy account's next nonce changes between any two responses.
+ */
+function refusalKey({ code, appCode, expectedNonce }: ApiError, { transaction }: Tally<unknown>): string {
+  const used = transaction && expectedNonce !== undefined && expectedNonce > nonceOf(transaction);
+  return JSON.stringify([code, appCode, used ? 'used' : expectedNonce]);
+}
 
 /**
  * Returns until when a refusal waits for the running attempts, or -Infinity if there are none. Each node judges its own
  * copy of a transaction, so the refusal is certain only when they have refused it too. An attempt gets as much time as
  * the refusing nodes have needed, and the hedge on top.
  */
-function refusalWaitsUntil<T>(q: Question<T>, refusing: Target<T>[], targets: Target<T>[], hedgeMs: number): number {
+function refusalWaitsUntil<T>(q: Questions<T>, agreed: Answer<T>[], targets: Target[], hedgeMs: number): number {
   const running = targets.filter((t) => t.slowAt !== undefined);
   if (running.length === 0) return -Infinity;
+  const refusing = agreed.map(({ from }) => from);
   const sentAt = Math.max(...[...running, ...refusing].map((t) => t.sentAt));
   // Such a refusal may be peculiar to its node, and is quick. The node that has the answer may need much longer.
-  const { refusal } = refusing[0].answer!;
-  if (q.history || refusesToken(refusal) || (q.transaction && refusesRequest(refusal))) return sentAt + longestMs;
+  const { refusal } = agreed[0];
+  if (q.history || refusesToken(refusal) || (q.transactions[0] && refusesRequest(refusal))) return sentAt + longestMs;
   return sentAt + Math.max(...refusing.map((t) => t.tookMs)) + hedgeMs;
 }

@@ -1,8 +1,9 @@
-import { digest, join } from './bytes.js';
+import { digest, hex, join } from './bytes.js';
 import { check } from './errors.js';
-import { stringify } from './json.js';
-import type { Signer } from './keys.js';
+import { RawJSON, parse, parseKeepingSource, sourceOf, stringify } from './json.js';
+import { type Signer, verify } from './keys.js';
 import type { Int, Transaction } from './types.js';
+import { isWalletKey, verifyWallet } from './wallet.js';
 
 const domain = 'baton/tx/v1\n';
 
@@ -16,6 +17,11 @@ export interface Draft {
   messages: object[];
   /** No higher block may contain the transaction. */
   max_height?: Int;
+  /**
+   * Up to 128 bytes that are signed but otherwise ignored. Set it at random: without a salt, two equal payments with
+   * the same nonce are one transaction, and both callers get its receipt.
+   */
+  salt?: string;
 }
 
 export function payloadOf(draft: Draft, publicKey: string): string {
@@ -28,6 +34,7 @@ export function payloadOf(draft: Draft, publicKey: string): string {
     nonce: draft.nonce,
     messages: draft.messages,
     max_height: draft.max_height || undefined,
+    salt: draft.salt || undefined,
   });
 }
 
@@ -40,6 +47,44 @@ export async function signTransaction(draft: Draft, key: Signer, ...cosigners: S
     (tx.signatures ??= []).push({ public_key: other.publicKey, signature: await other.sign(message) });
   }
   return tx;
+}
+
+/** Returns a draft with a new random salt. */
+export const salted = (draft: Draft): Draft => ({ ...draft, salt: hex(crypto.getRandomValues(new Uint8Array(16))) });
+
+/**
+ * Returns the draft of a transaction that all keys have signed for the account, and throws otherwise. A sender may sign
+ * the draft again, so without these checks anybody who can write to a service's database could spend its funds.
+ */
+export async function draftOf(tx: Transaction, account: string, keys: Signer[]): Promise<Draft> {
+  const payload = parseKeepingSource(tx.payload);
+  check(accountIn(payload) === account, 'the transaction belongs to another account');
+  const message = join([domain, tx.payload]);
+  const signatures = [{ public_key: payload.public_key, signature: tx.signature }, ...(tx.signatures ?? [])];
+  for (const { publicKey } of keys) {
+    const signature = signatures.find((s) => s.public_key.toLowerCase() === publicKey)?.signature;
+    check(
+      signature && (await (isWalletKey(publicKey) ? verifyWallet : verify)(publicKey, message, signature)),
+      "the transaction is not signed by the sender's keys",
+    );
+  }
+  const { chain_id, genesis, nonce, max_height } = payload;
+  // Parsing and encoding again could change a number, such as 1.0 or a decimal with many digits.
+  const messages = payload.messages.map((m: object) => new RawJSON(sourceOf(m)!));
+  return { chain_id, genesis, account, nonce, messages, max_height };
+}
+
+/** Returns the account of a parsed payload. */
+export const accountIn = (payload: { account?: string; public_key: string }): string =>
+  (payload.account ?? payload.public_key).toLowerCase();
+
+/** Returns the nonce of a transaction, or NaN if the payload is malformed. */
+export function nonceOf(tx: Transaction): number {
+  try {
+    return Number(parse(tx.payload).nonce);
+  } catch {
+    return NaN;
+  }
 }
 
 /** Returns the hash of a transaction. It covers no signature. */

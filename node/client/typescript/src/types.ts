@@ -61,6 +61,22 @@ export interface Transaction {
   signatures?: KeySignature[];
 }
 
+/**
+ * Stores a call's next transaction before the sender sends it. `previous` is undefined for the first transaction of
+ * `send`. Otherwise it is the transaction that `next` replaces, because a different transaction has used its nonce.
+ *
+ * The hook must be a durable compare-and-swap: it stores `next` only if the order is still open and still holds
+ * `previous`, and throws otherwise. That stops two copies of a service from both signing the same order. Record a
+ * rejection under the same condition, that is, only if the order still holds the last transaction of your call.
+ *
+ * If the hook throws, `next` is not sent and the call throws the same error. That says nothing about the order, because
+ * the write may have been committed, or another copy may have taken over. Read the order again and resume it.
+ *
+ * The hooks of one sender run one at a time, and a call outlasts its timeout while its hook runs. So give the hook its
+ * own timeout, and never wait for the sender in it.
+ */
+export type Hook = (previous: Transaction | undefined, next: Transaction) => void | Promise<void>;
+
 /** The place of a final transaction in the chain, and its events. */
 export interface Receipt<A extends Application = Untyped> {
   hash: string;

@@ -1,0 +1,173 @@
+// Decides what the responses to a transaction and to its no-op mean for the call that owns them. These are the rules
+// of flight.go in the Go client (T7 in raftify/PROTOCOL.md).
+import {
+  ApiError,
+  RejectedError,
+  UnconfirmedReceiptError,
+  UnknownOutcomeError,
+  hasCode,
+  messageOf,
+  rejectsCopy,
+} from './errors.js';
+import type { Outcome } from './submitter.js';
+import type { Draft } from './transaction.js';
+import type { Hook, Receipt, Transaction } from './types.js';
+
+/** One call of `send` or `resume`. Only its first result counts. */
+export class Call {
+  readonly result: Promise<Receipt<any>>;
+  ended = false;
+  /** The latest transaction, and what it was signed from. */
+  signed: { tx: Transaction; draft: Draft } | undefined;
+  /** The transaction exists outside this call, because a hook has stored it or it was resumed. */
+  stored = false;
+  /** Settles when the latest run of the hook has ended, and `signed` reflects its result. */
+  storing: Promise<unknown> | undefined;
+
+  #resolve!: (receipt: Receipt<any>) => void;
+  #reject!: (error: unknown) => void;
+
+  constructor(
+    readonly content: Pick<Draft, 'messages' | 'max_height'>,
+    readonly hook: Hook | undefined,
+  ) {
+    this.result = new Promise((resolve, reject) => {
+      this.#resolve = resolve;
+      this.#reject = reject;
+    });
+  }
+
+  succeed(receipt: Receipt<any>): void {
+    this.ended = true;
+    this.#resolve(receipt);
+  }
+
+  /** Ends the call with an error that leaves no transaction open. */
+  fail(error: unknown): void {
+    this.ended = true;
+    this.#reject(error);
+  }
+
+  /** Ends the call without settling its transaction, if it has signed one. */
+  giveUp(reason: unknown): void {
+    this.fail(this.signed ? new UnknownOutcomeError(this.signed.tx, reason) : reason);
+  }
+}
+
+/** What the outcome of a submission proves about a transaction. */
+type Verdict =
+  | 'undecided' // there was no final response
+  | 'executed' // it has a receipt
+  | 'nonceTaken' // a different transaction has used its nonce, so it is dead
+  | 'nonceTooHigh' // a lower nonce is missing
+  | 'receiptGone' // its nonce is used, but nobody knows by which transaction
+  | 'rejected' // this copy was refused; another copy may still be executed
+  | 'requestRefused'; // the nodes did not look at it, for example because of the token
+
+function verdictOf(outcome: Outcome | undefined, nonce: number): Verdict {
+  if (outcome?.status === 'fulfilled') return 'executed';
+  const e = outcome?.reason;
+  if (!(e instanceof ApiError)) return 'undecided';
+  if (e.code === 'bad_nonce' && e.expectedNonce !== undefined && e.expectedNonce !== nonce)
+    return e.expectedNonce > nonce ? 'nonceTaken' : 'nonceTooHigh';
+  if (hasCode(e, 'receipt_gone')) return 'receiptGone';
+  return rejectsCopy(e) ? 'rejected' : 'requestRefused';
+}
+
+const errorIn = (outcome: Outcome | undefined) => (outcome?.status === 'rejected' ? outcome.reason : undefined);
+
+/** One nonce of the current batch: a call's transaction, possibly with the no-op that cancels it, or only a no-op. */
+export class Flight {
+  readonly nonce: number;
+  readonly tx: Transaction | undefined;
+  noop: Transaction | undefined;
+  /** Why the no-op could not be signed. */
+  signingError: Error | undefined;
+  /** The outcomes of the latest round. */
+  outcome: Outcome | undefined;
+  noopOutcome: Outcome | undefined;
+
+  /** A copy of the transaction may exist elsewhere: it is stored, or an attempt went unanswered. */
+  #exposed: boolean;
+  /** The first rejection of the transaction. The call reports it once the transaction is dead. */
+  #rejection: ApiError | undefined;
+  /** A transaction other than the no-op has used the nonce. */
+  #noopLost = false;
+
+  /** A flight without a call fills a gap. */
+  constructor(
+    readonly draft: Pick<Draft, 'chain_id' | 'genesis' | 'nonce'>,
+    readonly call?: Call,
+  ) {
+    this.nonce = Number(draft.nonce);
+    this.tx = call?.signed!.tx;
+    this.#exposed = !!call?.stored;
+  }
+
+  get needsNoop(): boolean {
+    return (!this.call || !!this.#rejection) && !this.noop && !this.signingError;
+  }
+
+  /** Why the no-op cannot consume the nonce, for example an unpaid fee. */
+  get noopRefusal(): Error | undefined {
+    const verdict = verdictOf(this.noopOutcome, this.nonce);
+    return verdict === 'rejected' || verdict === 'requestRefused' ? errorIn(this.noopOutcome) : this.signingError;
+  }
+
+  /** The account's next nonce, if the latest round has shown that it is below the flight's nonce. */
+  get missingNonce(): number | undefined {
+    const tooHigh = [this.outcome, this.noopOutcome].find((got) => verdictOf(got, this.nonce) === 'nonceTooHigh');
+    return errorIn(tooHigh)?.expectedNonce;
+  }
+
+  /**
+   * Applies the outcomes of a round to the flight's call. `blocked` is the refusal of a no-op with a lower nonce. An
+   * open flight must be submitted again, and the call of a dead flight must sign again.
+   */
+  settle(blocked: Error | undefined): 'open' | 'dead' | 'ended' {
+    const call = this.call!;
+    const error = errorIn(this.outcome);
+    const tx = verdictOf(this.outcome, this.nonce);
+    const noop = verdictOf(this.noopOutcome, this.nonce);
+    this.#exposed ||= error instanceof UnknownOutcomeError || !!error?.earlierAttempt;
+
+    if (this.outcome?.status === 'fulfilled') {
+      call.succeed(this.outcome.value); // even after a rejection: the account may have been funded before the no-op
+    } else if (error instanceof UnconfirmedReceiptError) {
+      call.giveUp(error.cause); // the same witnesses would give the same receipt again
+    } else if (tx === 'nonceTaken' || noop === 'executed') {
+      if (!this.#rejection) return 'dead';
+      call.fail(new RejectedError(this.#rejection));
+    } else if (tx === 'receiptGone' && this.noop && noop === 'undecided') {
+      return 'open'; // the no-op may have a receipt
+    } else if (tx === 'receiptGone' || (tx === 'requestRefused' && this.#exposed)) {
+      call.giveUp(error);
+    } else if (tx === 'requestRefused') {
+      call.fail(error);
+    } else if (tx === 'rejected' && !this.#exposed) {
+      call.fail(new RejectedError(error));
+    } else if (tx === 'rejected' && !this.#rejection) {
+      this.#rejection = error;
+      return 'open';
+    } else if (this.noopRefusal) {
+      call.giveUp(because(`${this.#rejection!.message}; the no-op that would cancel it was refused`, this.noopRefusal));
+    } else if (tx === 'rejected' && (noop === 'nonceTaken' || noop === 'receiptGone')) {
+      // The nonce is used, perhaps by this transaction. If that happened just after the rejection, the next round shows
+      // it. Otherwise the nodes cannot parse the transaction, for example after an upgrade, and will never show it.
+      if (!this.#noopLost) {
+        this.#noopLost = true;
+        return 'open';
+      }
+      call.giveUp(error);
+    } else if (blocked && (tx === 'nonceTooHigh' || noop === 'nonceTooHigh')) {
+      call.giveUp(because('the no-op that would fill a lower nonce was refused', blocked));
+    } else {
+      return 'open';
+    }
+    return 'ended';
+  }
+}
+
+/** Returns an error that adds context to its cause. */
+export const because = (context: string, cause: unknown): Error =>
+  new Error(`${context}: ${messageOf(cause)}`, { cause });

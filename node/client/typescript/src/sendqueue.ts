@@ -1,0 +1,256 @@
+// Runs the calls of a sender, one batch at a time. It signs the waiting calls with consecutive nonces, and then submits
+// the batch in rounds until each transaction is settled.
+//
+// Its safety rests on one rule (T7 in raftify/PROTOCOL.md). A transaction is dead once a different transaction has used
+// its nonce. Only a dead transaction is signed again, and a transaction of which a copy may exist elsewhere is reported
+// as rejected only once it is dead.
+import { UnavailableError, check, messageOf } from './errors.js';
+import { Call, Flight, because } from './flight.js';
+import { child, pause } from './http.js';
+import { RawJSON, stringify } from './json.js';
+import type { Signer } from './keys.js';
+import { attemptMs, backoffMs } from './nodes.js';
+import type { ResumeOptions, SendOptions } from './sender.js';
+import { type Submitter, maxBatchLength } from './submitter.js';
+import { type Draft, draftOf, salted, signTransaction } from './transaction.js';
+import type { Receipt, Transaction } from './types.js';
+
+/** Limits the calls in a batch, so that their transactions and a no-op for each fit into one request. */
+const maxCalls = maxBatchLength / 2;
+/** A rejection takes two rounds in which no call ends. Further rounds without progress are spaced out. */
+const roundsWithoutBackoff = 2;
+/** The shortest interval at which a call checks its deadline while the clock is stopped. */
+const deadlinePollMs = 20;
+
+/** A clock that stands still while a key signs, because a wallet waits for its user. */
+class Clock {
+  #stoppedAt: number | undefined;
+  #stoppedMs = 0;
+
+  now(): number {
+    return (this.#stoppedAt ?? performance.now()) - this.#stoppedMs;
+  }
+
+  async stopDuring<T>(run: () => Promise<T>): Promise<T> {
+    this.#stoppedAt = performance.now();
+    try {
+      return await run();
+    } finally {
+      this.#stoppedMs += performance.now() - this.#stoppedAt;
+      this.#stoppedAt = undefined;
+    }
+  }
+}
+
+export class SendQueue {
+  readonly #submitter: Submitter;
+  readonly #timeoutMs: number;
+  readonly #clock = new Clock();
+
+  #running = false;
+  /** The calls that need a nonce. */
+  #unsigned: Call[] = [];
+  #resumed: Call[] = [];
+  /** Settles when all resumed transactions so far are verified. */
+  #verified: Promise<unknown> | undefined;
+
+  /** The unsettled flights of the current batch. */
+  #batch: Flight[] = [];
+  /** The account's next nonce, if the latest round has shown that nonces are missing below the batch. */
+  #gap: number | undefined;
+  /** The no-ops for those nonces. They are kept between rounds, so that a wallet is asked only once for each. */
+  readonly #fillers = new Map<number, Flight>();
+  /** The reason of the latest timeout or cancellation. */
+  #abortReason: unknown;
+
+  constructor(
+    submitter: Submitter,
+    readonly account: string,
+    readonly keys: [Signer, ...Signer[]],
+    timeoutMs: number,
+  ) {
+    this.#submitter = submitter;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  async send(messages: object[], { maxHeight, hook, signal }: SendOptions): Promise<Receipt<any>> {
+    check(messages.length > 0, 'a transaction needs a message');
+    // Encode them now, because the caller may change the objects while the call waits.
+    const call = new Call({ messages: messages.map((m) => new RawJSON(stringify(m))), max_height: maxHeight }, hook);
+    this.#unsigned.push(call);
+    return this.#wait(call, signal);
+  }
+
+  async resume(tx: Transaction, { hook, signal }: ResumeOptions): Promise<Receipt<any>> {
+    const verifying = draftOf(tx, this.account, this.keys);
+    this.#verified = Promise.allSettled([this.#verified, verifying]).then(() => {});
+    const draft = await verifying;
+    const call = new Call({ messages: draft.messages, max_height: draft.max_height }, hook);
+    call.signed = { tx, draft };
+    call.stored = true;
+    this.#resumed.push(call);
+    return this.#wait(call, signal);
+  }
+
+  /** Returns the result of a queued call, and ends the call when its signal is aborted or its time is over. */
+  async #wait(call: Call, signal: AbortSignal | undefined): Promise<Receipt<any>> {
+    if (!this.#running) void this.#run();
+    const deadline = this.#clock.now() + this.#timeoutMs;
+    while (!signal?.aborted && this.#clock.now() < deadline) {
+      if (await pause(signal, Math.max(deadline - this.#clock.now(), deadlinePollMs), call.result)) return call.result;
+    }
+    // Only the hook's result tells which transaction the caller may resume. If the hook fails, another copy of the
+    // service may own the order, and resuming the new transaction would pay twice.
+    if (call.storing) await call.storing;
+    this.#abortReason = signal?.reason ?? new DOMException(`no result within ${this.#timeoutMs} ms`, 'TimeoutError');
+    const cause = this.#submitter.lastFailure ?? this.#abortReason;
+    call.giveUp(call.signed ? cause : new UnavailableError(`nothing was sent: ${messageOf(cause)}`, { cause }));
+    return call.result;
+  }
+
+  /** Processes batches until no call is left. */
+  async #run(): Promise<void> {
+    this.#running = true;
+    for (let idleRounds = 0; ; ) {
+      await this.#verified; // calls that start together share a batch
+      this.#batch = this.#batch.filter((flight) => !flight.call!.ended);
+      if (this.#batch.length === 0) {
+        this.#gap = undefined;
+        this.#fillers.clear();
+        idleRounds = 0;
+      }
+      // Resumed calls join at any time, since they may hold the nonces that the batch is waiting for. Unsigned calls
+      // wait for an empty batch, because only then is the account's next nonce free.
+      for (const call of this.#resumed.splice(0)) {
+        if (!call.ended) this.#batch.push(new Flight(call.signed!.draft, call));
+      }
+      if (this.#batch.length === 0) {
+        this.#unsigned = this.#unsigned.filter((call) => !call.ended);
+        if (this.#unsigned.length === 0) break;
+        await this.#signBatch(this.#unsigned.splice(0, maxCalls));
+        continue;
+      }
+      const calls = this.#batch.map((flight) => flight.call!);
+      await this.#onBehalfOf(calls, async (signal) => {
+        if (idleRounds > roundsWithoutBackoff) await pause(signal, backoffMs(idleRounds - roundsWithoutBackoff));
+        await this.#round(signal);
+      });
+      idleRounds = this.#batch.length < calls.length ? 0 : idleRounds + 1;
+    }
+    this.#running = false;
+  }
+
+  /** Runs work with a signal that is aborted when all of its calls have ended. If the work fails, they give up. */
+  async #onBehalfOf(calls: Call[], work: (signal: AbortSignal) => Promise<void>): Promise<void> {
+    const { signal, end } = child(undefined);
+    // After a timeout, the reason makes the next request start with another node.
+    void Promise.allSettled(calls.map((call) => call.result)).then(() => end(this.#abortReason));
+    try {
+      await work(signal);
+    } catch (e) {
+      for (const call of calls) call.giveUp(e);
+    }
+  }
+
+  /** Signs calls with consecutive nonces and adds them to the batch. A call that fails or has ended uses no nonce. */
+  #signBatch(calls: Call[]): Promise<void> {
+    return this.#onBehalfOf(calls, async (signal) => {
+      // The nonce is not cached, because other processes may share the account.
+      const next = await this.#submitter.next(this.account, signal);
+      for (const call of calls) {
+        if (call.ended) continue;
+        const draft = { ...next, ...call.content };
+        const tx = await this.#sign(draft, call.result).catch((e) => call.fail(e));
+        if (!tx || call.ended) continue;
+        await (call.storing = this.#store(call, tx, draft));
+        if (call.ended) continue;
+        this.#batch.push(new Flight(draft, call));
+        next.nonce++;
+      }
+    });
+  }
+
+  /** Signs a draft with a new salt. Returns undefined if `abandoned` settles first, as a wallet may never respond. */
+  #sign(draft: Draft, abandoned: Promise<unknown>): Promise<Transaction | undefined> {
+    return this.#clock.stopDuring(() =>
+      Promise.race([
+        signTransaction(salted({ ...draft, account: this.account }), ...this.keys),
+        Promise.allSettled([abandoned]).then(() => undefined),
+      ]),
+    );
+  }
+
+  /** Makes `tx` the call's transaction if the hook accepts it, and ends the call otherwise. */
+  async #store(call: Call, tx: Transaction, draft: Draft): Promise<void> {
+    const { hook } = call;
+    try {
+      if (hook) await hook(call.signed?.tx, tx);
+      call.signed = { tx, draft };
+      call.stored = !!hook;
+    } catch (e) {
+      call.fail(e);
+    }
+  }
+
+  /** Submits the batch once, and keeps the flights that are still unsettled. */
+  async #round(signal: AbortSignal): Promise<void> {
+    const flights = this.#withFillers(this.#batch.sort((a, b) => a.nonce - b.nonce));
+    await this.#signNoops(flights);
+
+    // Each no-op goes ahead of the transaction that it cancels.
+    const transactions = flights.flatMap(({ noop, tx }) => [noop ?? [], tx ?? []].flat());
+    const outcomes = await this.#submitter.submitAll(transactions, signal, attemptMs);
+
+    const dead: Call[] = [];
+    let blocked: Error | undefined; // why a lower nonce cannot be filled
+    this.#batch = [];
+    this.#gap = undefined;
+    for (const flight of flights) {
+      flight.noopOutcome = flight.noop && outcomes.shift();
+      flight.outcome = flight.tx && outcomes.shift();
+      const state = flight.call && flight.settle(blocked);
+      if (state === 'dead') dead.push(flight.call!);
+      if (state === 'open') {
+        this.#batch.push(flight);
+        this.#gap ??= flight.missingNonce;
+      }
+      blocked ??= flight.noopRefusal;
+    }
+    this.#unsigned.unshift(...dead);
+  }
+
+  /** Returns the sorted batch, with a flight that only has a no-op for each missing nonce. */
+  #withFillers(batch: Flight[]): Flight[] {
+    const flights: Flight[] = [];
+    let next = this.#gap ?? Infinity;
+    let room = maxCalls;
+    for (const flight of batch) {
+      for (; next < flight.nonce && room > 0; next++, room--) {
+        if (!this.#fillers.has(next)) this.#fillers.set(next, new Flight({ ...flight.draft, nonce: next }));
+        flights.push(this.#fillers.get(next)!);
+      }
+      flights.push(flight);
+      next = Math.max(next, flight.nonce + 1);
+    }
+    return flights;
+  }
+
+  /** Signs the missing no-ops. Once a wallet has refused one, it is not asked for the later ones. */
+  async #signNoops(flights: Flight[]): Promise<void> {
+    const abandoned = Promise.allSettled(this.#batch.map((flight) => flight.call!.result));
+    let refusal: Error | undefined;
+    for (const flight of flights) {
+      if (flight.needsNoop && !refusal) {
+        const { chain_id, genesis, nonce } = flight.draft;
+        try {
+          flight.noop = await this.#sign({ chain_id, genesis, nonce, messages: [{ type: 'noop' }] }, abandoned);
+          if (!flight.noop) return; // all calls have ended
+        } catch (e) {
+          flight.signingError = because('it was not signed', e);
+        }
+      }
+      refusal ??= flight.signingError;
+      if (flight.needsNoop) flight.signingError = refusal;
+    }
+  }
+}
