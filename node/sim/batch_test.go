@@ -8,13 +8,15 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // One of 200 concurrent payments from an account is an overdraft. The others share a few blocks, and never wait for
 // the missing nonce, whichever node the client uses.
 func TestRejectionEndsTheWaitBehindIt(t *testing.T) {
 	const calls = 200
+	// A node may defer a refusal by 100 ms. Waiting for the nonce takes 2 s, or 500 ms if the client then uses a second
+	// node.
+	const limit = 300 * ms
 	inShop(t, 1, 2*ms, nil, func(s *shop) {
 		users := s.newUsers()
 		defer closeAll(users)
@@ -40,7 +42,7 @@ func TestRejectionEndsTheWaitBehindIt(t *testing.T) {
 				wg.Wait()
 				took, blocks := time.Since(start), s.leader().node().Status().Height-height
 				s.t.Logf("%s, overdraft at %d: %v, %d blocks", u.first.id, overdraft, took, blocks)
-				if took > settings.Default().Limits.AheadWait/4 || blocks > 10 {
+				if took > limit || blocks > 10 {
 					s.t.Errorf("%s, overdraft at %d: the calls took %v and %d blocks", u.first.id, overdraft, took, blocks)
 				}
 			}

@@ -47,7 +47,10 @@ type pending struct {
 
 	// rejection is a leader's rejection of the newest attempt. It counts once the block that it was decided on is
 	// final.
-	rejection   *peerapi.Rejection
+	rejection *peerapi.Rejection
+	// deferred is the rejection whose verdict waits for the next sweep, because the transaction seemed to have
+	// overtaken an earlier nonce.
+	deferred    *peerapi.Rejection
 	repeatUntil time.Duration // uptime at which the repeats end, see mayRepeat; 0 before the first one
 
 	done    chan struct{} // closed when there is an answer: receipt or err
@@ -225,7 +228,7 @@ func (t *Tracker) add(client fairshare.Client, list []started) []*pending {
 			t.serial++
 			p.serial = t.serial
 			t.pending[p.tx.Hash()] = p
-			t.countNonce(p, 1)
+			t.nonces[accountNonce{p.tx.Sender(), p.tx.Nonce()}]++
 			t.bytes += int64(p.tx.Size())
 			added = append(added, p)
 		}
@@ -318,7 +321,7 @@ func (t *Tracker) receiptOfUsedNonce(ctx context.Context, tx block.Hash) (api.Re
 // Finalized answers the transactions in a new final block, and the rejections that were decided on its state.
 func (t *Tracker) Finalized(b *block.Block) {
 	for _, r := range t.answer(b) {
-		t.settle(r)
+		t.settle(r, false)
 	}
 	t.leaveToOthers()
 }
@@ -359,13 +362,9 @@ func (t *Tracker) answer(b *block.Block) []*peerapi.Rejection {
 				nil)
 		}
 	}
-	var decided []*peerapi.Rejection
-	for _, p := range t.rejected {
-		if p.rejection != nil && p.rejection.DecidedOn.Height <= b.Header.Height {
-			decided = append(decided, p.rejection)
-		}
-	}
-	return decided
+	return t.rejections(func(p *pending) bool {
+		return p.rejection != p.deferred && p.rejection.DecidedOn.Height <= b.Header.Height
+	})
 }
 
 // giveUp answers a client without knowing the end of the transaction: with notProposed if no leader can have it. The
@@ -386,7 +385,10 @@ func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
 	}
 	delete(t.pending, h)
 	delete(t.rejected, h)
-	t.countNonce(p, -1)
+	nonce := accountNonce{p.tx.Sender(), p.tx.Nonce()}
+	if t.nonces[nonce]--; t.nonces[nonce] == 0 {
+		delete(t.nonces, nonce)
+	}
 	if p.forwarding {
 		// The client may submit the same bytes again at once. The message with this attempt must not count after
 		// that.

@@ -1,7 +1,9 @@
 package submit
 
 import (
+	"cmp"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -20,26 +22,40 @@ func (t *Tracker) ReceiveRejection(r peerapi.Rejection) {
 		t.mu.Unlock()
 		return
 	}
-	t.setRejection(p, &r)
+	p.rejection = &r
+	t.rejected[r.Hash] = p
 	t.mu.Unlock()
-	t.settle(&r)
+	t.settle(&r, false)
 }
 
-// setRejection records the rejection of p's latest attempt, or clears it if r is nil. The caller holds the lock.
-func (t *Tracker) setRejection(p *pending, r *peerapi.Rejection) {
-	t.countNonce(p, -1)
-	p.rejection = r
-	t.countNonce(p, 1)
-	if r != nil {
-		t.rejected[p.tx.Hash()] = p
-	} else {
-		delete(t.rejected, p.tx.Hash())
+// rejections returns the rejections of the selected transactions in nonce order, so that a rejection is settled before
+// the rejections that its unused nonce has caused. The caller holds the lock.
+func (t *Tracker) rejections(selected func(*pending) bool) []*peerapi.Rejection {
+	var list []*peerapi.Rejection
+	for _, p := range t.rejected {
+		if p.rejection != nil && selected(p) {
+			list = append(list, p.rejection)
+		}
+	}
+	slices.SortFunc(list, func(a, b *peerapi.Rejection) int {
+		return cmp.Compare(t.rejected[a.Hash].tx.Nonce(), t.rejected[b.Hash].tx.Nonce())
+	})
+	return list
+}
+
+// settleDeferred settles the rejections that have waited for this sweep.
+func (t *Tracker) settleDeferred() {
+	t.mu.Lock()
+	due := t.rejections(func(p *pending) bool { return p.rejection == p.deferred })
+	t.mu.Unlock()
+	for _, r := range due {
+		t.settle(r, true)
 	}
 }
 
 // settle answers the client if the block that r was decided on is final. It reads from the store, and so never under
-// the lock, which the owner loop takes too.
-func (t *Tracker) settle(r *peerapi.Rejection) {
+// the lock, which the owner loop takes too. swept means that r has already been deferred until a sweep.
+func (t *Tracker) settle(r *peerapi.Rejection, swept bool) {
 	if r.DecidedOn.Height > t.cfg.Chain.State().Height() {
 		return
 	}
@@ -70,8 +86,12 @@ func (t *Tracker) settle(r *peerapi.Rejection) {
 	case p == nil || p.rejection != r: // answered since, or rejected again
 	case included:
 		t.finish(p, receipt, nil)
+	case overtook && swept:
+		t.resubmit(p)
 	case overtook && p.mayRepeat(t.cfg.Pool.Uptime()):
-		t.discardRejection(p) // not resubmit: the leader would reject an immediate attempt again
+		// The leader would reject an immediate attempt again. And the earlier transaction may have been rejected too,
+		// with its rejection still on the way, in which case the client has to fill the nonce.
+		p.deferred = r
 	case hash == r.DecidedOn.Hash && p.nonceWasUsed(r) && base > p.unusedAt+1:
 		// The transaction itself may have used the nonce, in a block that is not here. Other members are asked, once.
 		delete(t.rejected, r.Hash)
@@ -93,19 +113,6 @@ func (p *pending) nonceWasUsed(r *peerapi.Rejection) bool {
 type accountNonce struct {
 	account chain.PublicKey
 	nonce   uint64
-}
-
-// countNonce adds delta to the number of pending transactions that may still use p's nonce. A transaction that was
-// rejected for a reason other than its nonce does not count, so the transactions behind it are refused at once instead
-// of being forwarded again. The caller holds the lock.
-func (t *Tracker) countNonce(p *pending, delta int) {
-	if p.rejection != nil && p.rejection.Err.Kind != chain.BadNonce {
-		return
-	}
-	nonce := accountNonce{p.tx.Sender(), p.tx.Nonce()}
-	if t.nonces[nonce] += delta; t.nonces[nonce] == 0 {
-		delete(t.nonces, nonce)
-	}
 }
 
 // overtook reports whether r rejects a forwarded transaction only because it reached the leader before earlier ones.
@@ -148,18 +155,14 @@ func (p *pending) mayRepeat(now time.Duration) bool {
 	return now < p.repeatUntil
 }
 
-// resubmit sends a transaction to the leader again. The caller holds the lock.
+// resubmit forgets the latest attempt and its rejection, and sends the transaction to the leader again. The caller
+// holds the lock.
 func (t *Tracker) resubmit(p *pending) {
-	t.discardRejection(p)
-	t.enqueue(p)
-}
-
-// discardRejection forgets the newest attempt and its rejection, so the next sweep queues a new attempt. The
-// caller holds the lock.
-func (t *Tracker) discardRejection(p *pending) {
-	t.setRejection(p, nil)
+	p.rejection = nil
 	p.term = 0
 	p.number = 0
+	delete(t.rejected, p.tx.Hash())
+	t.enqueue(p)
 }
 
 // askAgainAfter is the pause after a question that no member could answer.

@@ -264,10 +264,7 @@ func TestRejectionOfAnAttemptThatOvertook(t *testing.T) {
 		pending []uint64 // nonces besides 3, which the leader rejects while it expects 0
 		final   uint64   // nonces that are used before the rejection arrives
 		gap     bool
-		// firstRejected means that the application has rejected nonce 0, on a block that is not final yet.
-		firstRejected bool
 	}{
-		"the first is rejected":        {pending: []uint64{0, 1, 2}, firstRejected: true, gap: true},
 		"all earlier ones are pending": {pending: []uint64{0, 1, 2}},
 		"some are final since":         {pending: []uint64{0, 1, 2}, final: 2},
 		"all are final since":          {final: 3},
@@ -279,12 +276,7 @@ func TestRejectionOfAnAttemptThatOvertook(t *testing.T) {
 			b := newBench(t)
 			b.lead("node1", 1)
 			for _, nonce := range c.pending {
-				if earlier := b.submit(0, nonce); nonce == 0 && c.firstRejected {
-					r := b.rejection(earlier)
-					r.DecidedOn.Height++
-					b.ReceiveRejection(r)
-					b.wantOpen(earlier)
-				}
+				b.submit(0, nonce)
 			}
 			p := b.submit(0, 3)
 			r := b.rejection(p)
@@ -342,4 +334,23 @@ func TestRefusalsDoNotPostponeTheSweep(t *testing.T) {
 	if postponed == 0 || postponed > 2*sweepEvery {
 		t.Errorf("the sweep may come after %v", postponed)
 	}
+}
+
+// The leader refuses the transactions behind a rejection at once, and those refusals may arrive first. Forwarding the
+// transactions again would make them wait for a nonce that is not coming.
+func TestRefusalsArriveBeforeTheirCause(t *testing.T) {
+	b := newBench(t)
+	b.lead("node1", 1)
+	overdraft, second, third := b.submit(0, 0), b.submit(0, 1), b.submit(0, 2)
+	for _, p := range []*pending{third, second} {
+		r := b.rejection(p)
+		r.Err = chain.TxError{Kind: chain.BadNonce}
+		b.ReceiveRejection(r)
+		b.wantOpen(p)
+	}
+	b.ReceiveRejection(b.rejection(overdraft))
+	b.pass(sweepEvery)
+	b.want(overdraft, api.CodeRejected)
+	b.want(second, api.CodeBadNonce)
+	b.want(third, api.CodeBadNonce)
 }

@@ -96,7 +96,7 @@ type Tracker struct {
 
 	mu       sync.Mutex
 	pending  map[block.Hash]*pending
-	nonces   map[accountNonce]int    // the number of pending transactions that may use each nonce
+	nonces   map[accountNonce]int    // the number of pending transactions with each nonce
 	bytes    int64                   // of all in pending
 	rejected map[block.Hash]*pending // rejected on a state that is not final yet
 	queue    []*pending              // to be sent to a leader
@@ -230,6 +230,7 @@ func (t *Tracker) nextSweep() time.Duration {
 // sweep sends again what a leader may have lost, and gives up what took too long. It returns false if nothing is
 // pending: then no sweep is needed before the next signal.
 func (t *Tracker) sweep() bool {
+	t.settleDeferred()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.cfg.Pool.Uptime()
@@ -273,14 +274,14 @@ func (t *Tracker) LeaderChanged(v *replication.View) {
 		t.session.ctx, t.session.end = context.WithCancel(t.ctx)
 	}
 	t.term = v.Term
-	for _, p := range t.pending {
+	for h, p := range t.pending {
 		if p.term == v.Term && p.term != 0 {
 			continue
 		}
 		// A rejection by an earlier leader does not count any more. The block that it was decided on may be lost, and
 		// on an idle chain no other block would ever reach its height.
-		p.number = 0
-		t.setRejection(p, nil)
+		p.number, p.rejection = 0, nil
+		delete(t.rejected, h)
 		if !p.forwarding {
 			t.enqueue(p)
 		}
