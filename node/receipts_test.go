@@ -66,7 +66,9 @@ func payLate(t *testing.T, tune func(*Config)) (string, error) {
 
 func TestLateClientPaysOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		if paid, err := payLate(t, nil); paid != "7" || !client.IsCode(err, api.CodeReceiptGone) {
+		paid, err := payLate(t, nil)
+		unknown, ok := errors.AsType[*client.UnknownOutcomeError](err)
+		if paid != "7" || !ok || !client.IsCode(unknown.Reason, api.CodeReceiptGone) {
 			t.Errorf("a payment of 7 gave the receiver %s: %v", paid, err)
 		}
 	})
