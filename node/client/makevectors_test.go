@@ -83,6 +83,7 @@ func (v *vectors) addTransactions(t *testing.T) {
 		{Name: "two keys", Keys: []keyVector{cat, ann}, Account: ann.PublicKey, Nonce: 2, Messages: []string{pay}},
 		{Name: "escapes and large numbers", Keys: []keyVector{ann}, Messages: []string{odd}},
 		{Name: "an Ethereum wallet", Keys: []keyVector{wallet}, Messages: []string{pay, odd}},
+		{Name: "a salt", Keys: []keyVector{ann}, MaxHeight: 9, Salt: "7f3a9c51e02b48d6", Messages: []string{pay}},
 	}
 	for i := range v.Transactions {
 		one := &v.Transactions[i]

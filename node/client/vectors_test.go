@@ -46,6 +46,7 @@ type txVector struct {
 	Account   api.Hex       `json:"account"`
 	Nonce     uint64        `json:"nonce"`
 	MaxHeight block.Height  `json:"max_height,omitempty"`
+	Salt      string        `json:"salt,omitempty"`
 	Messages  []string      `json:"messages"`
 	Request   api.TxRequest `json:"request"`
 	Hash      block.Hash    `json:"hash"`
@@ -99,7 +100,8 @@ func (v *txVector) build(t *testing.T, trust schema.Trust) *block.Tx {
 		messages = append(messages, json.RawMessage(m))
 	}
 	chain := client.Chain{ID: trust.ChainID, Genesis: trust.Genesis}
-	return sure(client.Build(chain, keys, v.Nonce, v.MaxHeight, messages...))
+	draft := client.Draft{Chain: chain, Nonce: v.Nonce, MaxHeight: v.MaxHeight, Salt: v.Salt, Messages: messages}
+	return sure(draft.Sign(keys))
 }
 
 func sure[T any](v T, err error) T {
