@@ -267,8 +267,8 @@ export const scenarios = {
   async '200 equal orders are stored, paid, and resumed after a restart'({ call }) {
     const { paid, resumed } = await call(async ({ client, me, key }, to) => {
       const stored = [];
-      const order = (_, i) =>
-        me.tx.transfer({ to, asset: 'native', amount: '1' }, { hook: (_, tx) => void (stored[i] = JSON.stringify(tx)) });
+      const storeAt = (i) => (_, tx) => void (stored[i] = JSON.stringify(tx));
+      const order = (_, i) => me.tx.transfer({ to, asset: 'native', amount: '1' }, { hook: storeAt(i) });
       const hashes = async (calls) => (await Promise.all(calls)).map((r) => r.hash);
       const paid = await hashes(Array.from({ length: 200 }, order));
       const restarted = client.sender(key);
