@@ -245,9 +245,10 @@ part-validator: gotest
 	@cd cmd/validator && $(GOTEST) -count=1 ./...
 	@cd scripts/bench && $(GOTEST) -count=1 .
 
-part-browser: build market-build
+part-browser: build market-build payer-build
 	scripts/page-test/run.sh
 	scripts/page-test/run.sh clients
+	scripts/page-test/run.sh payments
 
 PLATFORMS ?= linux/arm64 darwin/arm64 freebsd/amd64
 part-systems:
@@ -274,6 +275,9 @@ gotest:
 
 market-build:
 	$(GO) build -o bin/market ./cmd/example/market
+
+payer-build:
+	$(GO) build -o bin/payer ./cmd/example/payer
 
 chaos-build: build
 	$(GO) -C scripts/chaos build -o ../../bin/baton-chaos .

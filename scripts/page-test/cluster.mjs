@@ -84,9 +84,11 @@ export class Cluster {
     return token;
   }
 
+  // start starts a node. If the node has a command prefix, for example to enter a network namespace, it uses that.
   async start(node) {
     const log = await open(node.log, 'a');
-    node.process = spawn(this.binary, ['run', '--config', node.config], { stdio: ['ignore', 'pipe', log.fd] });
+    const [program, ...args] = [...(node.prefix ?? []), this.binary, 'run', '--config', node.config];
+    node.process = spawn(program, args, { stdio: ['ignore', 'pipe', log.fd] });
     // The worker of a killed supervisor still writes files while it stops. It has the pipe too, and 'close' waits for that.
     node.process.stdout.resume();
     node.ended = new Promise((resolve) => node.process.once('close', resolve));
@@ -167,7 +169,7 @@ export class Cluster {
   }
 
   async close() {
-    const running = [...this.nodes, this.indexer].filter((n) => n.process);
+    const running = [...this.nodes, this.indexer].filter((n) => n?.process);
     for (const n of running) n.process.kill('SIGKILL');
     await Promise.all(running.map((n) => n.ended));
     await rm(this.dir, { recursive: true, force: true });

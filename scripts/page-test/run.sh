@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # run.sh                tests the status page of real nodes in Chromium, and needs bin/baton
 # run.sh clients        tests the clients in TypeScript and Python, and the market's page, and needs bin/market
+# run.sh payments       tests exactly-once payments under faults, and needs bin/market, bin/payer and user namespaces
 # run.sh market-page    builds the market's page, and needs bin/market
 # run.sh picture        writes node/docs/failover.png, and needs bin/baton
 #
-# The script installs the packages in package-lock.json and, as root on Debian, missing programs: Chromium, Node, npm
-# and Python's cryptography. If it cannot install them, the test counts as skipped, or as failed with CI=true.
+# The script installs the packages in package-lock.json and, as root on Debian, missing programs: Chromium, Node, npm,
+# sqlite3, ip and Python's cryptography. If it cannot install them, the test counts as skipped, or as failed with
+# CI=true.
 set -uo pipefail
 cd "$(dirname "$0")"
 
@@ -36,6 +38,8 @@ find_python() {
 
 missing=()
 [[ "${1:-}" != clients ]] || find_python >/dev/null || missing+=(python3-cryptography)
+[[ "${1:-}" != payments ]] || command -v sqlite3 >/dev/null || missing+=(sqlite3)
+[[ "${1:-}" != payments ]] || command -v ip >/dev/null || missing+=(iproute2)
 command -v node >/dev/null || missing+=(nodejs)
 command -v npm >/dev/null || missing+=(npm)
 find_chromium >/dev/null || missing+=(chromium)
@@ -63,5 +67,11 @@ node -e 'const [a, b] = process.versions.node.split("."); process.exit(a * 100 +
 	unable "the client needs Node.js 20.19 or newer"
 install_packages $client
 npm --prefix $client run --silent build || exit
+if [[ $1 == payments ]]; then
+	# The namespaces give the test a network that it can partition, and end all its processes when it exits.
+	isolated=(unshare --map-root-user --net --pid --kill-child --mount-proc)
+	"${isolated[@]}" true || unable "the test needs user namespaces"
+	exec "${isolated[@]}" node --test-reporter=spec payments.mjs
+fi
 [[ $1 == clients ]] || exec node market-page.mjs
 PYTHON=$(find_python) exec node --test --test-concurrency=1 --test-reporter=spec $client/test/*.test.mjs ./*.test.mjs
