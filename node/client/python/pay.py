@@ -34,6 +34,7 @@ status, account = ask("/v1/status"), ask("/v1/accounts/" + key["public_key"])
 payload = json.dumps({
     "chain_id": status["chain_id"], "genesis": status["genesis"], "public_key": key["public_key"],
     "nonce": account["nonce"], "messages": [{"type": "transfer", "to": receiver, "asset": "native", "amount": amount}],
+    "salt": os.urandom(16).hex(),  # keeps this payment distinct from an equal one with the same nonce
 })
 signed = b"baton/tx/v1\n" + payload.encode()
 tx_hash = hashlib.sha256(signed).hexdigest()
