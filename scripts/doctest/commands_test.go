@@ -58,11 +58,16 @@ func commandsOf(t *testing.T, document string) (commands []command) {
 	return commands
 }
 
-// The code in the walk-through is the code of the example.
+// The Go code in the guides is the code of the examples.
 func TestExampleCode(t *testing.T) {
-	for _, block := range blocks(t, "cmd/example/README.md", "go") {
-		if !strings.Contains(read(t, "cmd/example/shop/trade.go"), block) {
-			t.Errorf("shop/trade.go does not have this code:\n%s", block)
+	for document, source := range map[string]string{
+		"cmd/example/README.md": "cmd/example/shop/trade.go",
+		"node/docs/API.md":      "cmd/example/payer/main.go",
+	} {
+		for _, block := range blocks(t, document, "go") {
+			if !strings.Contains(read(t, source), block) {
+				t.Errorf("%s does not contain this code from %s:\n%s", source, document, block)
+			}
 		}
 	}
 }
