@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
 	"github.com/baton-ha/baton/node/api"
@@ -31,6 +32,34 @@ func TestBridgeStatus(t *testing.T) {
 		"the chain has version 2 of the keys, the contract had version 1 at its last executed event\n")
 	all.Bridges = nil
 	clitest.MustHave(t, good(t, "bridge", "status", "--api", url), "the chain has no bridges\n")
+}
+
+// The commands that send a transaction say what to do when its outcome is unknown.
+func TestUnknownOutcomeAdvice(t *testing.T) {
+	d := deployBridge(t, "--delay", "0s")
+	b := ledger.Bridges(d.g)[0]
+	hash, err := (&api.Header{ChainID: d.g.ChainID, ChainVersion: d.g.ChainVersion, TxRoot: block.TxRoot(nil)}).Hash()
+	noError(t, err)
+	genesis := api.Block{ChainID: d.g.ChainID, ChainVersion: d.g.ChainVersion, Hash: hash}
+	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/v1/bridges":
+			clitest.Reply(t, w, http.StatusOK, api.Bridges{Bridges: []api.Bridge{
+				{Name: b.Name, Contract: b.Contract.String(), ChainID: b.ChainID, Stopped: true},
+			}})
+		case "/v1/blocks/0":
+			clitest.Reply(t, w, http.StatusOK, genesis)
+		case "/v1/transactions":
+			clitest.Reply(t, w, http.StatusGone, map[string]api.ErrorDetail{"error": {Code: api.CodeReceiptGone}})
+		default:
+			clitest.Reply(t, w, http.StatusOK, api.Account{})
+		}
+	})
+	clitest.MustHave(t, refused(t, "bridge", "resolve", "--api", url, "--rpc", d.rpc, "--key", d.key("listener")),
+		"is unknown", "repeat the same command")
+	file := d.change("--deposits", "closed")
+	clitest.MustHave(t, refused(t, append(d.rotate(file), "--api", url, "--sender", d.payer)...),
+		"is unknown", "repeat the same command", "--changed "+file)
 }
 
 func TestAssetFlags(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/command"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -82,6 +83,10 @@ func (r *resolveFlags) vote(cmd *cobra.Command, p *command.Program) error {
 		return err
 	}
 	receipt, err := c.chain.NewSender(voter).Send(ctx, text)
+	if errors.Is(err, client.ErrUnknownOutcome) {
+		return fmt.Errorf("vote: %w; repeat the same command, with the same --earlier: a vote never counts twice, "+
+			`and "nothing new" means that the chain has recorded yours`, err)
+	}
 	if err != nil {
 		return fmt.Errorf("vote: %w", err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
@@ -223,6 +224,10 @@ func (r *rotateFlags) sendToChain(cmd *cobra.Command, p *command.Program, f *set
 	}
 	defer done()
 	receipt, err := c.NewSender(key).Send(ctx, text)
+	if errors.Is(err, client.ErrUnknownOutcome) {
+		return fmt.Errorf("send the change to the chain: %w; repeat the same command: a change is never applied "+
+			"twice. If the chain already has this version of the keys, use --changed %s from now on", err, r.sets)
+	}
 	if err != nil {
 		return fmt.Errorf("send the change to the chain: %w", err)
 	}
