@@ -212,8 +212,8 @@ func (f *TxFlags) Add(cmd *cobra.Command, p *Program) {
 		"genesis.json of the chain, or the hash of block 0 in hex; the transaction is valid only "+
 			"on that chain (default: the hash that the nodes report)")
 	cmd.Flags().Uint64Var(&f.nonce, "nonce", 0,
-		"nonce of the transaction (default: the account's next one); with a nonce, a repeated "+
-			"command sends the same transaction again")
+		"nonce of the transaction (default: the account's next nonce); repeating a command with "+
+			"the same --nonce and --salt resends the same transaction")
 	cmd.Flags().StringVar(&f.salt, "salt", "",
 		"salt of a transaction that you resend; requires --nonce (default: random, or none with --nonce)")
 	cmd.Flags().Uint64Var(&f.maxHeight, "max-height", 0,
@@ -348,6 +348,10 @@ func (f *TxFlags) withHint(err error) error {
 		return fmt.Errorf("%w; to try again without paying twice, repeat the same command with %s", err, f.resendFlags())
 	case client.IsCode(err, api.CodeReceiptGone):
 		return fmt.Errorf("%w; look at the balances, or for nonce %d in an export of the old blocks", err, f.nonce)
+	case client.IsCode(err, api.CodeBadNonce) && f.salt == "":
+		return fmt.Errorf("%w; nonce %d is used, or a lower nonce is missing. If you ran this command before "+
+			"without --nonce, that run may have succeeded: repeat it with the --salt that it printed, or check the "+
+			"account before you pay again", err, f.nonce)
 	case client.IsCode(err, api.CodeBadNonce):
 		return fmt.Errorf("%w; another transaction of this account has used nonce %d, or an earlier one is missing",
 			err, f.nonce)
