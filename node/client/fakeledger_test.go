@@ -65,11 +65,16 @@ var ledgerChain = client.Chain{ID: "test", Genesis: block.Hash{1}}
 // newSender returns a sender with its own client, like another process.
 func (l *fakeLedger) newSender(t *testing.T) *client.Sender {
 	t.Helper()
+	return l.newClient(t).NewSender(key(1))
+}
+
+func (l *fakeLedger) newClient(t *testing.T) *client.Client {
+	t.Helper()
 	c, err := client.New([]string{"http://ledger"}, client.Options{HTTP: &http.Client{Transport: l}, Chain: ledgerChain})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return c.NewSender(key(1))
+	return c
 }
 
 var errConnectionLost = errors.New("connection lost")

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -105,10 +106,10 @@ func (f *flight) settle(key PrivateKey, blocked error) flightState {
 	case tx == executed: // even after a rejection: the account may have been funded before the no-op arrived
 		f.call.finish(f.got.Receipt, nil)
 	case tx == nonceTaken || noop == executed:
-		if f.rejection == nil {
+		if f.rejection == nil && f.call.replaceable {
 			return flightDead
 		}
-		f.call.finish(Receipt{}, finalRejection(f.tx, f.rejection))
+		f.call.finish(Receipt{}, finalRejection(f.tx, cmp.Or(f.rejection, err)))
 	case tx == receiptGone && f.noop != nil && noop == undecided:
 		return flightOpen // the no-op may have a receipt
 	case tx == receiptGone, tx == requestRefused && f.exposed:
@@ -131,8 +132,15 @@ func (f *flight) settle(key PrivateKey, blocked error) flightState {
 			return flightOpen
 		}
 		f.call.giveUp(err)
-	case blocked != nil && (tx == nonceTooHigh || noop == nonceTooHigh):
+	case tx != nonceTooHigh && noop != nonceTooHigh:
+		return flightOpen
+	case !f.call.genuine: // whoever wrote this transaction must not make the sender pay for any number of no-ops
+		f.call.giveUp(errors.New("a lower nonce is unused, and the sender's keys have not signed this transaction"))
+	case blocked != nil && f.exposed:
 		f.call.giveUp(fmt.Errorf("the no-op that would fill a lower nonce was refused: %w", blocked))
+	case blocked != nil:
+		f.call.finish(Receipt{}, fmt.Errorf("%w; the no-op that would fill the lower nonce was refused: %w",
+			finalRejection(f.tx, err), blocked))
 	default:
 		return flightOpen
 	}

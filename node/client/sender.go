@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
 // ErrRejected marks a sender's final rejection: the transaction was not executed, and no node will execute it. The
-// error also wraps the [*APIError] with the reason, whose AppCode is the application's own code.
+// error also wraps the [*APIError] with the reason, whose AppCode is the application's own code. It is the only error
+// that lets a service close an order as failed.
 var ErrRejected = errors.New("the transaction was not executed")
 
 // UnknownOutcomeError is returned by a sender when a signed transaction may have been executed, or may still be. Pass
@@ -43,13 +45,14 @@ func (e *UnknownOutcomeError) Is(target error) bool {
 //
 // The hook must be a durable compare-and-swap: it stores next only if the order is still open and still holds previous,
 // and fails otherwise. That stops two copies of a service from both signing the same order. Record a rejection under
-// the same condition, that is, only if the order still holds the last transaction of your call.
+// the same condition, that is, only if the order still holds the last transaction of your call, and do so before you
+// tell anyone. Until then, another copy may replace the transaction and pay the order.
 //
 // If the hook fails, next is not sent and the call returns the error. That says nothing about the order, because the
 // write may have been committed, or another copy may have taken over. Read the order again and resume it.
 //
-// The hook runs on the goroutine of the call, with its context. The hooks of one sender run one at a time, so a slow
-// hook delays all calls, and a hook must not call the sender.
+// The hook runs on the goroutine of the call, with its context. The hooks of one sender run one at a time, so a hook
+// that takes 5 ms limits the sender to fewer than 200 calls a second. A hook must not call the sender.
 type Hook func(ctx context.Context, previous, next *block.Tx) error
 
 // Sender sends the transactions of one account and assigns their nonces. Create it with [Client.NewSender], and share
@@ -58,6 +61,9 @@ type Hook func(ctx context.Context, previous, next *block.Tx) error
 // Each call signs its own transaction, with a random salt. Several processes can share an account. If another
 // transaction takes a call's nonce, the call signs its messages again, but only once it has proof that its own
 // transaction can never be executed.
+//
+// That proof needs the receipts. If the nodes prune receipts, a call that loses its nonce ends with an unknown outcome
+// for good. On such a chain, put an order ID into your messages and have the application reject duplicates.
 type Sender struct {
 	queue *sendQueue
 	hook  Hook
@@ -93,30 +99,44 @@ func (s *Sender) Transfer(ctx context.Context, transfers ...Transfer) (Receipt, 
 // If an attempt went unanswered, or a hook has stored the transaction, a copy of it may still reach the cluster. Send
 // then consumes the nonce with a no-op, which pays the application's fee, before it reports a rejection. If the no-op
 // is refused too, the outcome is unknown. In all other cases Send reports the rejection at once. No node retains that
-// transaction, but whoever has recorded its bytes could submit them again until the account uses the nonce.
+// transaction, but whoever has recorded its bytes could submit them again until the account uses the nonce. If other
+// calls wait behind a rejection, its nonce is filled with a no-op too, which costs them one more block.
 func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (Receipt, error) {
-	return s.run(ctx, newSendCall(Draft{Messages: messages}, nil))
+	c := newSendCall(Draft{Messages: messages}, nil)
+	c.genuine, c.replaceable = true, true
+	return s.run(ctx, c)
 }
 
 // Resume settles a transaction from an [*UnknownOutcomeError] or a [Hook], in this process or a later one. It sends the
 // same bytes, fills any missing lower nonces with no-ops, and continues like [Sender.Send]. Resume all open
 // transactions of an account concurrently or in nonce order, so that the no-ops do not cancel each other's orders.
 //
-// If a different transaction has used the nonce, Resume signs the messages again, and the new transaction replaces tx.
-// Without a hook, nothing records that replacement. So never resume the same transaction twice without a hook: continue
-// with the transaction in the latest error.
+// If a different transaction has used the nonce, Resume signs the messages again only if the sender has a hook, which
+// records the replacement. Otherwise it returns [ErrRejected] with the code bad_nonce, and you can send the messages
+// again yourself. So resuming a transaction twice never pays twice.
 //
-// Resume returns [ErrBadMessage] unless the sender's keys have signed tx. That says nothing about the outcome of tx.
+// If the sender's keys have not signed tx, for example after a key rotation, Resume still finds out its outcome, but it
+// neither signs the messages again nor fills lower nonces. For a transaction of another account it returns
+// [ErrBadMessage].
+//
+// New calls wait while a resumed transaction is unsettled, so give Resume a deadline.
 func (s *Sender) Resume(ctx context.Context, tx *block.Tx) (Receipt, error) {
-	draft, err := draftOf(tx, s.queue.key)
+	draft, genuine, err := draftOf(tx, s.queue.key)
 	if err != nil {
 		return Receipt{}, fmt.Errorf("resume: %w", err)
 	}
-	return s.run(ctx, newSendCall(draft, tx))
+	c := newSendCall(draft, tx)
+	c.genuine, c.replaceable = genuine, genuine && s.hook != nil
+	return s.run(ctx, c)
 }
 
 // sendCall is one call of Send or Resume. The caller's goroutine signs, and the queue's goroutine does the rest.
 type sendCall struct {
+	hook        Hook
+	genuine     bool      // the sender's own keys have signed the transaction
+	replaceable bool      // a dead transaction is signed again
+	deadline    time.Time // zero if there is none
+
 	// The caller's goroutine writes these fields only between a receive from turn and a send on signed.
 	draft  Draft
 	tx     *block.Tx // nil until the call has signed
@@ -143,6 +163,8 @@ func newSendCall(draft Draft, tx *block.Tx) *sendCall {
 // run queues a call and waits for its result.
 func (s *Sender) run(ctx context.Context, c *sendCall) (Receipt, error) {
 	defer c.giveUp(context.Canceled) // if the hook panics, the queue must not wait for this call
+	c.hook = s.hook
+	c.deadline, _ = ctx.Deadline()
 	if ctx.Err() == nil {
 		s.queue.add(c) //nolint:contextcheck // a batch belongs to no single call, and ends with its last call
 	}
@@ -179,12 +201,12 @@ func (s *Sender) sign(ctx context.Context, c *sendCall, next Draft) error {
 	if err != nil {
 		return err
 	}
-	if s.hook != nil {
-		if err := s.hook(ctx, c.tx, tx); err != nil {
+	if c.hook != nil {
+		if err := c.hook(ctx, c.tx, tx); err != nil {
 			return fmt.Errorf("store the transaction: %w", err)
 		}
 	}
-	c.draft, c.tx, c.stored = next, tx, s.hook != nil
+	c.draft, c.tx, c.stored = next, tx, c.hook != nil
 	return nil
 }
 

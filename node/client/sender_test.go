@@ -213,13 +213,13 @@ func TestRefusedNoopEndsTheBatch(t *testing.T) {
 	withLedger(t, 15, func(t *testing.T, l *fakeLedger) {
 		l.fee = 10
 		s := l.newSender(t)
-		outcomes := concurrently(4, func(int) (client.Receipt, error) { return s.Transfer(t.Context(), pay(5)) })
+		senders := []*client.Sender{s, s, s, s.WithHook(new(order).swap)}
+		outcomes := concurrently(4, func(i int) (client.Receipt, error) { return senders[i].Transfer(t.Context(), pay(5)) })
 		wantSeparateReceipts(t, outcomes[:1])
 		wantRejected(t, outcomes[1].Err, api.CodeRejected)
-		for _, o := range outcomes[2:] {
-			if unknown := wantUnknown(t, o.Err); !client.IsCode(unknown.Reason, api.CodeRejected) {
-				t.Errorf("the reason is %v", unknown.Reason)
-			}
+		wantRejected(t, outcomes[2].Err, api.CodeBadNonce) // no copy of it exists
+		if stored := wantUnknown(t, outcomes[3].Err); !client.IsCode(stored.Reason, api.CodeRejected) {
+			t.Errorf("the reason is %v", stored.Reason)
 		}
 	})
 }
@@ -262,8 +262,7 @@ func TestNothingElseProvesDeath(t *testing.T) {
 
 // Several callers share a sender during an outage. Each learns the outcome of its own payment afterwards.
 func TestEachCallResumesItsOwnTransaction(t *testing.T) {
-	// If nothing was executed, the overdraft loses its nonce, is signed again, and is rejected without a no-op.
-	for executed, noops := range map[bool]int{false: 0, true: 1} {
+	for _, executed := range []bool{false, true} {
 		withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
 			if executed {
 				l.dropResponses = forever
@@ -281,7 +280,8 @@ func TestEachCallResumesItsOwnTransaction(t *testing.T) {
 				if !errors.Is(o.Err, context.DeadlineExceeded) || !strings.Contains(o.Err.Error(), errConnectionLost.Error()) {
 					t.Errorf("call %d does not report the deadline and its cause: %v", i, o.Err)
 				}
-				receipt, err := l.newSender(t).Resume(t.Context(), wantUnknown(t, o.Err).Tx)
+				stored := &order{tx: wantUnknown(t, o.Err).Tx}
+				receipt, err := l.newSender(t).WithHook(stored.swap).Resume(t.Context(), stored.tx)
 				if amounts[i] == overdraft {
 					wantRejected(t, err, api.CodeRejected)
 				} else {
@@ -290,7 +290,7 @@ func TestEachCallResumesItsOwnTransaction(t *testing.T) {
 			}
 			wantSeparateReceipts(t, paid)
 			l.fundAndReplay()
-			l.want(t, 3, noops)
+			l.want(t, 3, 1)
 		})
 	}
 }
@@ -362,41 +362,107 @@ func TestConcurrentResumesNeedNoNoops(t *testing.T) {
 // max_height survives signing again, and a node reports it even if lower nonces are missing.
 func TestResumeKeepsMaxHeight(t *testing.T) {
 	const maxHeight = 1
-	for nonce, noops := range map[uint64]int{0: 0, 3: 3} {
+	for nonce, noops := range map[uint64]int{0: 1, 3: 3} {
 		withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
 			s := l.newSender(t)
 			if _, err := s.Transfer(t.Context(), pay(1)); err != nil {
 				t.Fatal(err)
 			}
-			_, err := s.Resume(t.Context(), signedPayment(t, key(1), nonce, maxHeight, 5))
+			o := &order{tx: signedPayment(t, key(1), nonce, maxHeight, 5)}
+			_, err := s.WithHook(o.swap).Resume(t.Context(), o.tx)
 			wantRejected(t, err, api.CodeRejected)
 			l.want(t, 1, noops)
 		})
 	}
 }
 
-// Whoever can write to a service's database must not be able to have a payment signed.
-func TestResumeVerifiesTheTransaction(t *testing.T) {
+// Whoever can write to a service's database must not be able to have a payment signed, or to burn fees on no-ops.
+func TestResumeSignsOnlyItsOwnTransactionsAgain(t *testing.T) {
 	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		s := l.newSender(t)
+		if _, err := s.Transfer(t.Context(), pay(1)); err != nil {
+			t.Fatal(err)
+		}
+		resume := func(s *client.Sender, tx *block.Tx) error {
+			_, err := s.WithHook((&order{tx: tx}).swap).Resume(t.Context(), tx)
+			return err
+		}
 		genuine := signedPayment(t, key(1), 0, 0, 5)
-		altered := block.Tx{Signature: genuine.Signature}
-		altered.Payload = []byte(strings.Replace(string(genuine.Payload), `"5"`, `"500"`, 1))
-		for name, tx := range map[string]*block.Tx{
-			"nil":             nil,
-			"altered":         &altered,
-			"another key":     signedPayment(t, client.AccountKeys{Account: pub(1), Keys: []client.PrivateKey{key(3)}}, 0, 0, 5),
-			"another account": signedPayment(t, client.AccountKeys{Account: pub(3), Keys: []client.PrivateKey{key(1)}}, 0, 0, 5),
-		} {
-			if _, err := l.newSender(t).Resume(t.Context(), tx); !errors.Is(err, client.ErrBadMessage) {
-				t.Errorf("%s: %v", name, err)
+		altered := &block.Tx{Signature: genuine.Signature, Payload: []byte(strings.Replace(string(genuine.Payload), `"5"`, `"500"`, 1))}
+		otherKey := client.AccountKeys{Account: pub(1), Keys: []client.PrivateKey{key(3)}}
+		bothKeys := client.AccountKeys{Account: pub(1), Keys: []client.PrivateKey{key(1), key(3)}}
+		wantRejected(t, resume(s, altered), api.CodeBadNonce)
+		wantRejected(t, resume(s, signedPayment(t, otherKey, 0, 0, 5)), api.CodeBadNonce)
+		wantRejected(t, resume(l.newClient(t).NewSender(bothKeys), genuine), api.CodeBadNonce)
+		wantUnknown(t, resume(s, signedPayment(t, otherKey, 1000, 0, 5)))
+
+		otherAccount := client.AccountKeys{Account: pub(3), Keys: []client.PrivateKey{key(1)}}
+		for _, tx := range []*block.Tx{nil, signedPayment(t, otherAccount, 0, 0, 5)} {
+			if err := resume(s, tx); !errors.Is(err, client.ErrBadMessage) {
+				t.Errorf("got %v, want ErrBadMessage", err)
 			}
 		}
-		both := client.AccountKeys{Account: pub(1), Keys: []client.PrivateKey{key(1), key(3)}}
-		if _, err := newClient(t, nil, "http://unused").NewSender(both).Resume(t.Context(), genuine); !errors.Is(err, client.ErrBadMessage) {
-			t.Errorf("without the second signature: %v", err)
+		l.want(t, 1, 0)
+	})
+}
+
+// The key that signed an open order has been removed from the account. The new key cancels the transaction.
+func TestResumeAfterKeyRotation(t *testing.T) {
+	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		o := &order{tx: signedPayment(t, key(1), 0, 0, 5)}
+		l.override = func(tx ledgerTx) *api.Error {
+			if tx.raw.Verify(pub(1)) {
+				return &api.Error{Status: http.StatusUnauthorized, Code: api.CodeBadSignature}
+			}
+			return nil
 		}
-		if l.posts > 0 {
-			t.Errorf("%d requests were sent", l.posts)
+		rotated := l.newClient(t).NewSender(client.AccountKeys{Account: pub(1), Keys: []client.PrivateKey{key(3)}})
+		_, err := rotated.WithHook(o.swap).Resume(t.Context(), o.tx)
+		wantRejected(t, err, api.CodeBadSignature)
+		l.want(t, 0, 1)
+	})
+}
+
+// Without a hook, nothing would record a replacement, so a second Resume of the same transaction would pay again.
+func TestResumeWithoutHookNeverSignsAgain(t *testing.T) {
+	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		s := l.newSender(t)
+		if _, err := s.Transfer(t.Context(), pay(1)); err != nil {
+			t.Fatal(err)
+		}
+		_, err := s.Resume(t.Context(), signedPayment(t, key(1), 0, 0, 5))
+		wantRejected(t, err, api.CodeBadNonce)
+		l.want(t, 1, 0)
+	})
+}
+
+// Calls arrive faster than the hooks can store them. The sender must keep paying at nearly the hooks' rate, and the
+// other calls must fail before anything is stored.
+func TestSlowHooksUnderOverload(t *testing.T) {
+	const calls, interval, hookTime = 1000, 5 * time.Millisecond, 11 * time.Millisecond
+	withLedger(t, calls, func(t *testing.T, l *fakeLedger) {
+		s := l.newSender(t).WithHook(func(ctx context.Context, _, _ *block.Tx) error {
+			select {
+			case <-time.After(hookTime):
+				return nil
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		})
+		start := time.Now()
+		paid, unknown := 0, 0
+		for _, o := range concurrently(calls, func(i int) (client.Receipt, error) {
+			<-time.After(time.Duration(i) * interval)
+			return s.Transfer(within(t, 2*time.Second), pay(1))
+		}) {
+			if o.Err == nil {
+				paid++
+			} else if errors.Is(o.Err, client.ErrUnknownOutcome) {
+				unknown++
+			}
+		}
+		if possible := int(time.Since(start) / hookTime); paid < possible*3/4 || unknown > calls/50 {
+			t.Errorf("%d payments and %d unknown outcomes, while the hooks could store %d", paid, unknown, possible)
 		}
 	})
 }

@@ -7,13 +7,22 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 )
 
-// maxBatch limits the calls in a batch, so that their transactions and a no-op for each fit into one request.
-const maxBatch = api.MaxList / 2
+const (
+	// maxBatch limits the calls in a batch, so that their transactions and a no-op for each fit into one request.
+	maxBatch = api.MaxList / 2
+	// maxHookTime closes a batch once its hooks have taken this long. Otherwise the first calls of a large batch could
+	// time out before anything is sent.
+	maxHookTime = 100 * time.Millisecond
+	// Calls with less than minTimeLeft until their deadline go to the back of the queue. Under overload, the oldest
+	// calls would otherwise take every turn and then time out, and no call would succeed.
+	minTimeLeft = 3 * maxHookTime
+)
 
 // sendQueue runs the calls of a [Sender], one batch at a time. It signs the waiting calls with consecutive nonces, and
 // then submits the batch in rounds until each transaction is settled.
@@ -78,6 +87,15 @@ func (q *sendQueue) take(size int) (resumed, unsigned []*sendCall, ok bool) {
 	q.unsigned = slices.DeleteFunc(q.unsigned, (*sendCall).ended)
 	resumed, q.resumed = q.resumed, nil
 	if size+len(resumed) == 0 {
+		var timely, late []*sendCall
+		for _, c := range q.unsigned {
+			if c.deadline.IsZero() || time.Until(c.deadline) >= minTimeLeft {
+				timely = append(timely, c)
+			} else {
+				late = append(late, c)
+			}
+		}
+		q.unsigned = append(timely, late...)
 		n := min(len(q.unsigned), maxBatch)
 		unsigned, q.unsigned = slices.Clone(q.unsigned[:n]), q.unsigned[n:]
 	}
@@ -85,11 +103,11 @@ func (q *sendQueue) take(size int) (resumed, unsigned []*sendCall, ok bool) {
 	return resumed, unsigned, q.running
 }
 
-// signAgain returns calls with dead transactions to the front of the queue.
-func (q *sendQueue) signAgain(calls []*sendCall) {
+// requeue returns calls that need a nonce to the front of the queue.
+func (q *sendQueue) requeue(calls []*sendCall) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.unsigned = append(calls, q.unsigned...)
+	q.unsigned = slices.Insert(q.unsigned, 0, calls...)
 }
 
 // sign has the calls sign with consecutive nonces. A call that fails or has ended uses no nonce.
@@ -102,11 +120,17 @@ func (q *sendQueue) sign(calls []*sendCall) []*flight {
 	next, err := nextDraft(ctx, q.client, q.key)
 	cancel()
 	var batch []*flight
-	for _, c := range calls {
+	var hookTime time.Duration
+	for i, c := range calls {
 		if err != nil {
 			c.giveUp(err)
 			continue
 		}
+		if hookTime >= maxHookTime {
+			q.requeue(calls[i:])
+			break
+		}
+		start := time.Now()
 		select {
 		case c.turn <- next:
 		case <-c.done:
@@ -116,6 +140,9 @@ func (q *sendQueue) sign(calls []*sendCall) []*flight {
 			batch = append(batch, newFlight(c))
 			next.Nonce++
 		case <-c.done:
+		}
+		if c.hook != nil {
+			hookTime += time.Since(start)
 		}
 	}
 	return batch
@@ -148,7 +175,7 @@ func (q *sendQueue) round(batch []*flight, gap *uint64) (rest []*flight, nextGap
 		}
 		blocked = cmp.Or(blocked, f.noopRefusal())
 	}
-	q.signAgain(dead)
+	q.requeue(dead)
 	return rest, nextGap
 }
 
@@ -157,14 +184,16 @@ func (q *sendQueue) fillGaps(batch []*flight, next uint64) []*flight {
 	var all []*flight
 	room := maxBatch
 	for _, f := range batch {
-		for ; next < f.nonce && room > 0; next++ {
+		for ; next < f.nonce && f.call.genuine && room > 0; next++ {
 			filler := &flight{chain: f.chain, nonce: next}
 			filler.signNoop(q.key)
 			all = append(all, filler)
 			room--
 		}
 		all = append(all, f)
-		next = max(next, f.nonce+1)
+		if f.call.genuine || f.nonce == next {
+			next = max(next, f.nonce+1)
+		}
 	}
 	return all
 }

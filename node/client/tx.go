@@ -135,28 +135,29 @@ func (d Draft) signSalted(key PrivateKey) (*block.Tx, error) {
 	return d.Sign(key)
 }
 
-// draftOf returns the draft of a transaction that key has signed for its account, or [ErrBadMessage]. A sender may sign
-// the draft again, so without these checks anybody who can write to a service's database could spend its funds.
-func draftOf(tx *block.Tx, key PrivateKey) (Draft, error) {
+// draftOf returns the draft of a transaction of key's account, or [ErrBadMessage]. genuine reports whether all of key's
+// signers have signed the transaction. Only then may the draft be signed again, or anybody who can write to a service's
+// database could spend its funds.
+func draftOf(tx *block.Tx, key PrivateKey) (draft Draft, genuine bool, err error) {
 	keys, _, err := accountKeys(key)
 	if err != nil {
-		return Draft{}, err
+		return Draft{}, false, err
 	}
 	var p payload
 	if tx == nil || json.Unmarshal(tx.Payload, &p) != nil {
-		return Draft{}, fmt.Errorf("the transaction has no valid payload: %w", ErrBadMessage)
+		return Draft{}, false, fmt.Errorf("the transaction has no valid payload: %w", ErrBadMessage)
 	}
 	if !strings.EqualFold(cmp.Or(p.Account, p.PublicKey), hex.EncodeToString(keys.Account)) {
-		return Draft{}, fmt.Errorf("the transaction belongs to another account: %w", ErrBadMessage)
+		return Draft{}, false, fmt.Errorf("the transaction belongs to another account: %w", ErrBadMessage)
 	}
+	genuine = true
 	for _, k := range keys.Keys {
-		if signed, err := Cosign(tx, k); err != nil || signed != tx {
-			return Draft{}, fmt.Errorf("the transaction is not signed by the sender's keys: %w", ErrBadMessage)
-		}
+		signed, err := Cosign(tx, k)
+		genuine = genuine && err == nil && signed == tx
 	}
 	return Draft{
 		Chain: Chain{ID: p.ChainID, Genesis: p.Genesis}, Nonce: p.Nonce, MaxHeight: p.MaxHeight, Messages: p.Messages,
-	}, nil
+	}, genuine, nil
 }
 
 // PrivateKey is the key of an account: an [ed25519.PrivateKey], an [*ethsig.PrivateKey] on chains with a bridge, or
