@@ -58,7 +58,8 @@ type (
 // Options configure a [Client]. A zero field means the default.
 type Options struct {
 	// HTTP sends the requests. It must not follow redirects and needs no timeout. The default is a client of this
-	// package.
+	// package. Its transport must report connections through net/http/httptrace, as [http.Transport] does, because a
+	// request that fails without a connection counts as never sent.
 	HTTP *http.Client
 	// Token is the bearer token for nodes with api.auth. All nodes of the client receive it.
 	Token string
