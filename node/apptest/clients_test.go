@@ -53,7 +53,8 @@ func TestDryRunOnNodes(t *testing.T) {
 			t.Fatalf("%+v, %v", tried, err)
 		}
 		r := c.Send("ann", payBob(10))
-		if r.Hash != tried.Hash || r.Height != tried.Height || r.Events != tried.Events {
+		// The salt gives the real transaction another hash.
+		if r.Hash == tried.Hash || r.Height != tried.Height || r.Events != tried.Events {
 			t.Errorf("receipt %+v after the dry run %+v", r, tried)
 		}
 		if _, err := try(1); !client.IsCode(err, api.CodeRejected) {

@@ -36,7 +36,8 @@ func (c *Client) DryRun(ctx context.Context, tx *block.Tx) (DryRun, error) {
 	return result, nil
 }
 
-// DryRun is [Client.DryRun] for messages, with the account's next nonce.
+// DryRun is [Client.DryRun] for messages, with the account's next nonce. The hash in the result is not the hash of
+// the transaction that [Sender.Send] would sign, because each transaction gets its own salt.
 func (s *Sender) DryRun(ctx context.Context, messages ...json.RawMessage) (DryRun, error) {
 	draft, err := nextDraft(ctx, s.queue.client, s.queue.key)
 	if err != nil {
