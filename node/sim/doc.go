@@ -36,6 +36,9 @@
 //
 // With -dated the application stores the date, which changes while nodes are down ([DrawDatedPlan]).
 //
+// TestSenders runs payment services on the Go client's Sender under the same faults, on a chain with fees. They share
+// accounts, crash and resume, and each caller's result is compared with the chain. -sender-seeds selects the seeds.
+//
 // Package apptest runs the application of a user on the same machines, with clients and checks of its own ([StartApp]).
 //
 // # Checks

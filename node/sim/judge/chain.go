@@ -237,7 +237,7 @@ func parsePayment(text []byte) (entry, error) {
 	}
 	switch t := p.Messages[0].Type; {
 	case strings.HasSuffix(t, "_upgrade"), t == chain.RotateProcessor, t == "attest", t == "approve", t == "withdraw",
-		t == chain.LoadAnswers, t == "mark":
+		t == chain.LoadAnswers, t == chain.Noop, t == "mark":
 		return entry{}, errOther
 	}
 	e := entry{from: p.PublicKey, to: p.Messages[0].To, nonce: p.Nonce}
@@ -256,7 +256,7 @@ func parsePayment(text []byte) (entry, error) {
 
 var (
 	errNoPayment = errors.New("not a payment to one account")
-	errOther     = errors.New("a message about the chain version, its keys or a bridge, or a mark of the operator")
+	errOther     = errors.New("a message about the chain version, its keys or a bridge, a no-op, or an operator's mark")
 )
 
 // replay executes the chain again from genesis, with an executor of its own.

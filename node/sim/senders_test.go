@@ -1,0 +1,396 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/sim/judge"
+	"github.com/baton-ha/baton/node/sim/load"
+)
+
+var senderSeeds = flag.String("sender-seeds", "1-6", "the seeds of TestSenders, first and last")
+
+// TestSenders checks T7 with real senders. Services with and without a hook share accounts on a chain with fees. They
+// pay equal amounts and overdrafts, crash and resume, while the cluster suffers the faults of TestSimulation. With an
+// even seed, the nodes also lose their receipts. Every caller's result must agree with the final chain.
+func TestSenders(t *testing.T) {
+	if testing.Short() || raceEnabled {
+		t.Skip("too long for -short and -race")
+	}
+	var from, to uint64
+	if _, err := fmt.Sscanf(*senderSeeds, "%d-%d", &from, &to); err != nil || to < from {
+		t.Fatalf("-sender-seeds %s: want FIRST-LAST", *senderSeeds)
+	}
+	total := map[string]int{}
+	for seed := from; seed <= to; seed++ {
+		problems, counts := runSenders(t, seed)
+		if problems != "" {
+			t.Errorf("%s\nrepeat it: go test ./node/sim -run '^TestSenders$' -sender-seeds %d-%[2]d -log", problems, seed)
+		}
+		for event, n := range counts {
+			total[event] += n
+		}
+	}
+	t.Logf("total: %v", total)
+	for _, event := range []string{
+		"paid", "rejected", "gone", "abandoned", "no-ops", "refused no-ops", "re-signings", "resumes", "late requests",
+	} {
+		if total[event] == 0 && to > from { // a single seed need not have them all
+			t.Errorf("the runs did not exercise %q", event)
+		}
+	}
+}
+
+const (
+	senderFaultsFor = 20 * time.Second
+	equalAmount     = 5
+	richBalance     = 1_000_000 // pays for all orders of a run, except the overdrafts
+	overdraftAmount = 10 * richBalance
+	ampleFunds      = 1000 * overdraftAmount // pays for the overdrafts too
+)
+
+// senderRun is one run of TestSenders. Violations become problems of the cluster.
+type senderRun struct {
+	c        *cluster
+	ctx      context.Context
+	random   *random
+	calm     atomic.Bool // the services have no more faults
+	pruning  atomic.Bool // hideReceipts takes effect
+	dropNext atomic.Bool // the next submission reaches no node, which its client cannot know
+	workers  sync.WaitGroup
+
+	mu       sync.Mutex
+	orders   []*order
+	sent     map[block.Hash]*block.Tx
+	noReplay map[block.Hash]bool
+	results  []load.Op // the receipts and rejections of all calls
+	counts   map[string]int
+}
+
+// runSenders runs a seed with some rules switched off. It returns the violations, and how often each event occurred.
+func runSenders(t *testing.T, seed uint64, breaks ...string) (problems string, counts map[string]int) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		rich, poor, bank := newKey(seed, 20, 0), newKey(seed, 20, 1), newKey(seed, 20, 2)
+		o := Options{Seed: seed, Plan: drawSenderPlan(seed), Break: breaks}
+		o.App = ledgerWithFee(o, map[chain.PublicKey]uint64{
+			chain.PublicKey(publicKey(rich)): richBalance, chain.PublicKey(publicKey(bank)): 1000 * ampleFunds,
+		})
+		if *verbose {
+			o.Log = os.Stderr
+		}
+		app, err := StartApp(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		r := &senderRun{
+			c: app.c, ctx: ctx, random: newRandom(seed, 0), counts: map[string]int{},
+			sent: map[block.Hash]*block.Tx{}, noReplay: map[block.Hash]bool{},
+		}
+		r.play(r.newServices(rich), r.newServices(poor), r.newService(bank, false), seed%2 == 0)
+		r.check()
+		cancel()
+		r.workers.Wait()
+		app.Stop()
+		problems, counts = strings.Join(app.Problems(), "\n"), r.counts
+		t.Logf("seed %d: %v\n%v", seed, counts, o.Plan)
+	})
+	return problems, counts
+}
+
+// drawSenderPlan returns the plan of TestSimulation without a bridge, without the faults that package load carries out,
+// and without failed disks, whose goroutines never end.
+func drawSenderPlan(seed uint64) *Plan {
+	p := DrawPlan(seed, senderFaultsFor, "burst", "large", "late-client", "failing-disk", "full-disk")
+	p.Bridge = false
+	p.Faults = slices.DeleteFunc(p.Faults, func(f Fault) bool {
+		return slices.ContainsFunc(bridgeKinds, func(k faultKind) bool { return k.name == f.Kind })
+	})
+	return p
+}
+
+// ledgerWithFee returns the built-in ledger with a fee of 1, and with enough versions for the upgrades of o.Plan.
+func ledgerWithFee(o Options, balances map[chain.PublicKey]uint64) *Application {
+	processor, root := newKey(o.Seed, 1, 0), chain.PublicKey(publicKey(newKey(o.Seed, 1, 1)))
+	g := &chain.Genesis{
+		ChainID: chainID, ChainVersion: firstVersion, Created: time.Now().UTC(), App: []byte(`{"fee":"1"}`),
+		Processor: chain.Processor{PublicKey: chain.PublicKey(publicKey(processor))},
+		Root:      chain.SignerSet{Quorum: 1, PublicKeys: []chain.PublicKey{root}},
+		Balances:  map[chain.PublicKey]map[string]chain.Amount{},
+	}
+	for key, amount := range balances {
+		g.Balances[key] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(amount)}
+	}
+	versions := []string{firstVersion}
+	for i := range o.Plan.Faults {
+		versions = append(versions, fmt.Sprintf("sim-%d", i+2))
+	}
+	return &Application{Genesis: g, Processor: processor, Versions: chain.Renamed(chain.Ledger{}, versions)}
+}
+
+// play runs the services through the faults of the plan. The rich account can always pay its fees. The poor one lives
+// on small top-ups, so it often cannot pay for a no-op, and a payment that it could not afford may soon be valid.
+func (r *senderRun) play(rich, poor []*service, bank *service, prune bool) {
+	shop := publicKey(newKey(r.c.seed, 20, 3))
+	accounts := [][]*service{rich, poor}
+	r.repeat(500*time.Millisecond, func() {
+		services := accounts[r.random.int64N(2)]
+		for range 1 + r.random.int64N(4) {
+			amount := uint64(equalAmount)
+			if r.random.int64N(6) == 0 {
+				amount = overdraftAmount
+			}
+			s := services[r.random.int64N(int64(len(services)))]
+			o := r.place(s, shop, amount, amount == equalAmount && services[0] == rich[0])
+			if s == services[0] && r.random.int64N(2) == 0 { // the other copy picks it up too
+				r.workers.Go(func() { services[1].work(o) })
+			}
+		}
+	})
+	r.repeat(3*time.Second, func() { r.place(bank, publicKey(poor[0].key), 1+uint64(r.random.int64N(60)), true) })
+	for _, s := range slices.Concat(rich, poor) {
+		r.repeat(8*time.Second, func() {
+			s.process.Load().kill()
+			<-time.After(r.upTo(2 * time.Second))
+			s.start()
+		})
+	}
+	if prune {
+		r.c.after(senderFaultsFor/2, func() { r.pruning.Store(true) })
+		r.repeat(time.Second, r.hideReceipts)
+	}
+	time.AfterFunc(senderFaultsFor, func() { r.calm.Store(true) })
+	r.c.injectFaults()
+
+	// Once its fees can be paid, every order must be settled.
+	r.fund(bank, poor[0], richBalance)
+	if !r.settle() {
+		return
+	}
+	if prune {
+		r.resumeAfterPruning(rich[0], shop)
+	}
+	// On a busy account, the next payment soon uses the nonce of a rejected one. Nothing follows these two overdrafts,
+	// so only their no-ops keep the replay from executing them. The first is stored, and the second goes unanswered.
+	r.place(rich[0], shop, overdraftAmount, false)
+	r.settle()
+	r.dropNext.Store(true)
+	r.place(poor[len(poor)-1], shop, overdraftAmount, false)
+	r.settle()
+	r.fund(bank, rich[0], ampleFunds)
+	r.fund(bank, poor[0], ampleFunds)
+	r.replay()
+	if !prune && len(r.ordersIn(orderGone)) > 0 {
+		r.c.problem("T4: a call got receipt_gone, although no receipt was pruned")
+	}
+}
+
+// resumeAfterPruning has a service resume a paid order whose receipt is gone, as if it had crashed before it recorded
+// the result. The random crashes achieve that only in some runs.
+func (r *senderRun) resumeAfterPruning(s *service, shop ed25519.PublicKey) {
+	o := r.place(s, shop, equalAmount, true)
+	r.settle()
+	r.c.await("I14: all nodes have the same height", r.c.settled())
+	r.hideReceipts()
+	r.mu.Lock()
+	o.state = orderOpen
+	r.mu.Unlock()
+	r.workers.Go(func() { s.work(o) })
+	r.settle()
+}
+
+// newServices returns the services of an account: two copies with a hook that share a database, and one without.
+func (r *senderRun) newServices(key ed25519.PrivateKey) []*service {
+	return []*service{r.newService(key, true), r.newService(key, true), r.newService(key, false)}
+}
+
+func (r *senderRun) newService(key ed25519.PrivateKey, hooked bool) *service {
+	s := &service{run: r, key: key, hooked: hooked}
+	s.start()
+	return s
+}
+
+func (r *senderRun) newClient(urls []string, network *http.Client) *client.Client {
+	cl, err := client.New(urls, client.Options{HTTP: network})
+	if err != nil {
+		panic(err)
+	}
+	return cl
+}
+
+// place gives a service a new order.
+func (r *senderRun) place(s *service, to ed25519.PublicKey, amount uint64, affordable bool) *order {
+	message, err := client.Transfer{To: to, Amount: strconv.FormatUint(amount, 10)}.Message()
+	if err != nil {
+		panic(err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	o := &order{id: len(r.orders), message: message, affordable: affordable, state: orderOpen}
+	r.orders = append(r.orders, o)
+	r.workers.Go(func() { s.work(o) })
+	return o
+}
+
+// fund pays into the account of a service, again if receipt_gone leaves the outcome unknown.
+func (r *senderRun) fund(bank, to *service, amount uint64) {
+	o := r.place(bank, publicKey(to.key), amount, true)
+	r.c.await("I14: an account is funded", func() bool {
+		if slices.Contains(r.ordersIn(orderGone), o) {
+			o = r.place(bank, publicKey(to.key), amount, true)
+		}
+		return slices.Contains(r.ordersIn(orderPaid), o)
+	})
+}
+
+// settle waits until no order is open, and all calls have returned.
+func (r *senderRun) settle() bool {
+	if !r.c.await("I14: all orders are settled", func() bool { return len(r.ordersIn(orderOpen)) == 0 }) {
+		return false
+	}
+	r.workers.Wait()
+	return true
+}
+
+func (r *senderRun) ordersIn(state orderState) []*order {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(r.orders), func(o *order) bool { return o.state != state })
+}
+
+// hideReceipts has the running nodes behave as if they had pruned all receipts, once pruning has started.
+func (r *senderRun) hideReceipts() {
+	leader := r.c.leader()
+	if !r.pruning.Load() || leader == nil {
+		return
+	}
+	below := leader.height() + 1
+	for _, m := range r.c.machines {
+		if n := m.node(); n != nil {
+			n.HideReceipts(below)
+		}
+	}
+}
+
+// replay submits every transaction that was ever sent again, except those in r.noReplay.
+func (r *senderRun) replay() {
+	r.mu.Lock()
+	txs := slices.DeleteFunc(slices.Collect(maps.Values(r.sent)), func(tx *block.Tx) bool { return r.noReplay[tx.Hash()] })
+	r.mu.Unlock()
+	ctx, cancel := context.WithTimeout(r.ctx, recoveryLimit)
+	defer cancel()
+	for _, got := range r.newClient(r.c.urls(), r.c.http).SubmitAll(ctx, txs, api.WaitFinal) {
+		if errors.Is(got.Err, client.ErrUnknownOutcome) || errors.Is(got.Err, client.ErrUnavailable) {
+			r.c.problem("I14: replay: %v", got.Err)
+			return
+		}
+	}
+}
+
+// gotReceipt records the receipt of a call whose last transaction was tx.
+func (r *senderRun) gotReceipt(o *order, tx *block.Tx, receipt client.Receipt) {
+	if tx == nil || tx.Hash() != receipt.Hash || !bytes.Contains(tx.Payload, o.message) {
+		r.c.problem("I16: order %d got the receipt of another transaction, %s", o.id, receipt.Hash)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.results = append(r.results, load.Op{Kind: load.Transfer, Hash: receipt.Hash, Outcome: load.Done, Receipt: receipt})
+}
+
+// gotRejection records the rejection of a call whose last transaction was tx.
+//
+// A transaction behind a gap is rejected without a no-op if no copy of it exists. Its nonce may stay unused until the
+// end of the run, so T7 does not protect it from a replay.
+func (r *senderRun) gotRejection(tx *block.Tx, behindGap bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.noReplay[tx.Hash()] = behindGap
+	// With Call at 0, the judge does not accept a later submission as an excuse: a sender's rejection is final.
+	r.results = append(r.results, load.Op{Kind: load.Transfer, Hash: tx.Hash(), Outcome: load.Rejected, Return: r.c.now()})
+}
+
+// check compares the results of all calls, and the orders, with the final chain.
+func (r *senderRun) check() {
+	c := r.c
+	c.await("I14: all nodes have the same height", c.settled())
+	var nodes []judge.Source
+	for i, url := range c.urls() {
+		nodes = append(nodes, judge.Source{ID: c.all()[i].id, Client: r.newClient([]string{url}, c.http)})
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, recoveryLimit)
+	defer cancel()
+	final, verdicts, err := judge.CheckChains(ctx, c.genesis, nodes, c.apps()...)
+	if err != nil {
+		c.problem("I14: %v", err)
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	// Each executed payment must be the latest transaction of exactly one order.
+	owners := map[block.Hash][]int{}
+	for _, o := range r.orders {
+		r.counts[string(o.state)]++
+		if o.tx != nil {
+			owners[o.tx.Hash()] = append(owners[o.tx.Hash()], o.id)
+		}
+	}
+	ops := slices.Clone(r.results)
+	for hash, tx := range r.sent {
+		ops = append(ops, load.Op{Kind: load.Transfer, Hash: hash})
+		switch {
+		case !final.Has(hash):
+		case bytes.Contains(tx.Payload, []byte(`"type":"`+chain.Noop+`"`)):
+			r.counts["no-ops"]++
+		case len(owners[hash]) == 0:
+			c.problem("I16: payment %s was executed, but its order was signed again", hash)
+		case len(owners[hash]) > 1:
+			c.problem("I16: the orders %v share one payment, %s", owners[hash], hash)
+		}
+	}
+	for _, text := range (&Report{Verdicts: append(verdicts, final.CheckReceipts(ops, nil))}).Violations() {
+		c.problem("%s", text)
+	}
+}
+
+// repeat calls f at random intervals until the faults of the services end.
+func (r *senderRun) repeat(longest time.Duration, f func()) {
+	r.c.after(r.upTo(longest), func() {
+		if !r.calm.Load() {
+			f()
+			r.repeat(longest, f)
+		}
+	})
+}
+
+func (r *senderRun) upTo(d time.Duration) time.Duration {
+	return time.Duration(r.random.int64N(int64(d)))
+}
+
+// faultStrikes decides whether a request or a database write fails.
+func (r *senderRun) faultStrikes() bool { return !r.calm.Load() && r.random.int64N(15) == 0 }
+
+func (r *senderRun) count(event string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.counts[event]++
+}
