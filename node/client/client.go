@@ -58,8 +58,8 @@ type (
 // Options configure a [Client]. A zero field means the default.
 type Options struct {
 	// HTTP sends the requests. It must not follow redirects and needs no timeout. The default is a client of this
-	// package. Its transport must report connections through net/http/httptrace, as [http.Transport] does, because a
-	// request that fails without a connection counts as never sent.
+	// package. With a transport that does not report connections through net/http/httptrace, as [http.Transport] does,
+	// every failed request counts as possibly delivered.
 	HTTP *http.Client
 	// Token is the bearer token for nodes with api.auth. All nodes of the client receive it.
 	Token string

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httptrace"
 	"slices"
 	"sync"
 	"testing"
@@ -46,7 +45,6 @@ func (n *timedNodes) become(a, b, c reply) {
 }
 
 func (n *timedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
-	httptrace.ContextClientTrace(r.Context()).GotConn(httptrace.GotConnInfo{})
 	n.mu.Lock()
 	n.asked = append(n.asked, r.URL.Host)
 	reply := n.replies[r.URL.Host]

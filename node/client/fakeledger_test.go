@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httptrace"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -92,7 +91,6 @@ func (l *fakeLedger) RoundTrip(r *http.Request) (*http.Response, error) {
 		answer(w, http.StatusOK, api.Account{Nonce: uint64(len(l.executed))})
 		return w.Result(), nil
 	}
-	httptrace.ContextClientTrace(r.Context()).GotConn(httptrace.GotConnInfo{}) // the client counts the request as sent
 	txs, isBatch, err := readTxs(r.Body)
 	if err != nil {
 		return nil, err

@@ -192,8 +192,9 @@ func (c *Client) do(ctx context.Context, method, url string, body []byte, maxByt
 func (c *Client) request(ctx context.Context, method, url string, body []byte, header http.Header) (*http.Response,
 	error,
 ) {
-	var connected atomic.Bool
+	var dialed, connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { dialed.Store(true) },
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	})
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
@@ -206,7 +207,7 @@ func (c *Client) request(ctx context.Context, method, url string, body []byte, h
 		req.Header.Set("Content-Type", "application/json")
 	}
 	resp, err := c.opts.HTTP.Do(req)
-	if err != nil && !connected.Load() {
+	if err != nil && dialed.Load() && !connected.Load() {
 		return nil, fmt.Errorf("%w: %w", errNotSent, err)
 	}
 	return resp, err

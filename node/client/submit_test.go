@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httptrace"
 	"slices"
 	"sync"
 	"testing"
@@ -32,7 +31,6 @@ type listNodes struct {
 }
 
 func (n *listNodes) RoundTrip(r *http.Request) (*http.Response, error) {
-	httptrace.ContextClientTrace(r.Context()).GotConn(httptrace.GotConnInfo{})
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return nil, err

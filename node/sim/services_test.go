@@ -8,7 +8,6 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"net/http/httptrace"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -214,8 +213,6 @@ func (r *senderRun) RoundTrip(req *http.Request) (*http.Response, error) {
 	default:
 		return deliver(req.Context())
 	}
-	// Without a connection, the client would conclude that the request was never sent.
-	httptrace.ContextClientTrace(req.Context()).GotConn(httptrace.GotConnInfo{})
 	return nil, errConnectionLost
 }
 
