@@ -40,6 +40,9 @@ type oopsCluster struct {
 	date       string // the file
 }
 
+// careless are further users, who make mistakes at the same time.
+var careless = []string{"dan", "eve", "fay"}
+
 func newOopsCluster(t *testing.T, replicas, indexers int) *oopsCluster {
 	t.Helper()
 	if testing.Short() {
@@ -57,10 +60,14 @@ func newOopsCluster(t *testing.T, replicas, indexers int) *oopsCluster {
 	c.setDate("Monday")
 	base, err := launch.FindPorts(t.Context(), 3+replicas+indexers)
 	c.ok(err)
+	// A mistake often leaves an attempt unanswered. Only a funded account can then cancel it with a no-op.
+	fund := map[string]map[string]string{}
+	for _, name := range append([]string{"ann", "bob"}, careless...) {
+		fund[apptest.Account(name).String()] = map[string]string{"native": "1000"}
+	}
 	c.ok(c.Init(c.program.Program, []string{os.Args[0]}, config.InitOptions{
 		Out: dir, Nodes: 3, BasePort: base, Replicas: replicas, Indexers: indexers,
-		ChainVersion: "oops-1",
-		Fund:         map[string]map[string]string{apptest.Account("bob").String(): {"native": "1000"}},
+		ChainVersion: "oops-1", Fund: fund,
 	}))
 	c.processors = c.Nodes[:3]
 	c.ok(launch.Start(c.processors...))
@@ -240,9 +247,9 @@ func TestMistakeNondeterminism(t *testing.T) {
 	c := newOopsCluster(t, 0, 0)
 	for _, what := range []string{"now", "machine"} {
 		var senders sync.WaitGroup
-		for i := range 3 {
+		for _, name := range careless {
 			senders.Go(func() {
-				_, err := c.send(c.client.NewSender(apptest.Key(fmt.Sprint(what, i))), mistake{what})
+				_, err := c.send(c.client.NewSender(apptest.Key(name)), mistake{what})
 				if !client.IsCode(err, api.CodeRejected) || !strings.Contains(err.Error(), "not deterministic") {
 					t.Errorf("%s: %v", what, err)
 				}
