@@ -297,6 +297,27 @@ export const scenarios = {
     assert.equal((await call(account)).balances.native, '993');
   },
 
+  async 'a dead transaction is signed again only with a hook, and a stuck hook does not stop the sender'({ call }) {
+    const outcomes = await call(async ({ me }, to) => {
+      const transfer = { to, asset: 'native', amount: '1' };
+      const stop = new AbortController();
+      let stored;
+      const hang = (_, next) => new Promise(() => ((stored = next), stop.abort()));
+      const outcome = (sent) => sent.then(() => 'paid', (e) => [e.name, e.code].join(' ').trim());
+      return [
+        await outcome(me.tx.transfer(transfer, { hook: hang, signal: stop.signal })),
+        await outcome(me.tx.transfer(transfer)), // takes the nonce of the stored transaction
+        await outcome(me.resume(stored)),
+        await outcome(me.resume(stored, { hook: (_, next) => void (stored = next) })),
+        await outcome(me.resume(stored)),
+        // A corrupt copy of an executed transaction must not count as rejected.
+        await outcome(me.resume({ ...stored, payload: `${stored.payload} ` })),
+      ];
+    }, bob);
+    assert.deepEqual(outcomes, ['Error', 'paid', 'RejectedError bad_nonce', 'paid', 'paid', 'UnknownOutcomeError']);
+    assert.equal((await call(account)).balances.native, '998');
+  },
+
   async '200 concurrent calls, of which the eleventh is an overdraft'({ nodes, call, note }) {
     const before = await call(account);
     const results = await call(({ me }, to) => {

@@ -30,7 +30,10 @@ export class ApiError extends Error {
   }
 }
 
-/** A sender's final rejection: the transaction was not executed, and no node will execute it. */
+/**
+ * A sender's final rejection: the transaction was not executed, and no node will execute it. It is the only error that
+ * lets a service close an order as failed.
+ */
 export class RejectedError extends ApiError {
   override name = 'RejectedError';
 

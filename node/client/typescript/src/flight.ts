@@ -21,8 +21,14 @@ export class Call {
   signed: { tx: Transaction; draft: Draft } | undefined;
   /** The transaction exists outside this call, because a hook has stored it or it was resumed. */
   stored = false;
-  /** Settles when the latest run of the hook has ended, and `signed` reflects its result. */
-  storing: Promise<unknown> | undefined;
+  /** Is set while the hook runs, and aborts the hook's signal. */
+  storing: AbortController | undefined;
+  /** The sender's own keys have signed the transaction. */
+  genuine = true;
+  /** A dead transaction is signed again. */
+  replaceable = true;
+  /** When the call times out, by the queue's clock. */
+  deadline = Infinity;
 
   #resolve!: (receipt: Receipt<any>) => void;
   #reject!: (error: unknown) => void;
@@ -136,8 +142,8 @@ export class Flight {
     } else if (error instanceof UnconfirmedReceiptError) {
       call.giveUp(error.cause); // the same witnesses would give the same receipt again
     } else if (tx === 'nonceTaken' || noop === 'executed') {
-      if (!this.#rejection) return 'dead';
-      call.fail(new RejectedError(this.#rejection));
+      if (!this.#rejection && call.replaceable) return 'dead';
+      call.fail(new RejectedError(this.#rejection ?? error));
     } else if (tx === 'receiptGone' && this.noop && noop === 'undecided') {
       return 'open'; // the no-op may have a receipt
     } else if (tx === 'receiptGone' || (tx === 'requestRefused' && this.#exposed)) {
@@ -159,8 +165,18 @@ export class Flight {
         return 'open';
       }
       call.giveUp(error);
-    } else if (blocked && (tx === 'nonceTooHigh' || noop === 'nonceTooHigh')) {
+    } else if (tx !== 'nonceTooHigh' && noop !== 'nonceTooHigh') {
+      return 'open';
+    } else if (!call.genuine) {
+      // Whoever wrote this transaction must not make the sender pay for any number of no-ops.
+      call.giveUp(new Error("a lower nonce is unused, and the sender's keys have not signed this transaction"));
+    } else if (blocked && this.#exposed) {
       call.giveUp(because('the no-op that would fill a lower nonce was refused', blocked));
+    } else if (blocked) {
+      const rejection = new RejectedError(error);
+      rejection.message += `; the no-op that would fill the lower nonce was refused: ${blocked.message}`;
+      rejection.cause = blocked;
+      call.fail(rejection);
     } else {
       return 'open';
     }

@@ -48,6 +48,9 @@ export function methods<T>(call: (name: string, fields?: object, options?: objec
  * Each call signs its own transaction, with a random salt. Several processes can share an account. If another
  * transaction takes a call's nonce, the call signs its messages again, but only once the witnesses agree that its own
  * transaction can never be executed.
+ *
+ * That proof needs the receipts. If the nodes prune receipts, a call that loses its nonce ends with an unknown outcome
+ * for good. On such a chain, put an order ID into your messages and have the application reject duplicates.
  */
 export class Sender<A extends Application> {
   /** The id of the account. */
@@ -75,13 +78,14 @@ export class Sender<A extends Application> {
    *
    * - a RejectedError: the rejection is final.
    * - an UnknownOutcomeError: the transaction may have been executed, or may still be. Pass it to `resume`.
-   * - the error of the hook.
+   * - the error of the hook, or a plain Error if the call ends while its hook runs: read the order again.
    * - any other error, such as an UnavailableError or a wallet's refusal: nothing was executed, and nothing will be.
    *
    * If an attempt went unanswered, or a hook has stored the transaction, a copy of it may still reach the cluster. The
    * sender then consumes the nonce with a no-op, which pays the application's fee, before it reports a rejection. If
    * the chain or the wallet refuses the no-op, the outcome is unknown. In all other cases it reports the rejection at
-   * once. Whoever has recorded that transaction's bytes could submit them again until the account uses the nonce.
+   * once. Whoever has recorded that transaction's bytes could submit them again until the account uses the nonce. If
+   * other calls wait behind a rejection, its nonce is filled with a no-op too, which costs them one more block.
    */
   send(messages: MessageOf<A>[], options: SendOptions = {}): Promise<Receipt<A>> {
     return this.#queue.send(messages, options);
@@ -92,11 +96,15 @@ export class Sender<A extends Application> {
    * bytes, fills any missing lower nonces with no-ops, and continues like `send`. Resume all open transactions of an
    * account concurrently or in nonce order, so that the no-ops do not cancel each other's orders.
    *
-   * If a different transaction has used the nonce, it signs the messages again, and the new transaction replaces the
-   * old. Without a hook, nothing records that replacement. So never resume the same transaction twice without a hook:
-   * continue with the transaction in the latest error.
+   * If a different transaction has used the nonce, it signs the messages again only if there is a hook, which records
+   * the replacement. Otherwise it throws a RejectedError with the code bad_nonce, and you can send the messages again
+   * yourself. So resuming a transaction twice never pays twice.
    *
-   * It throws a plain Error unless the sender's keys have signed the transaction. That says nothing about the outcome.
+   * If the sender's keys have not signed the transaction, for example after a key rotation, it still finds out the
+   * outcome, but it neither signs the messages again nor fills lower nonces. For a transaction of another account it
+   * throws a plain Error, which says nothing about the outcome.
+   *
+   * New calls wait while a resumed transaction is unsettled.
    */
   resume(transaction: Transaction, options: ResumeOptions = {}): Promise<Receipt<A>> {
     return this.#queue.resume(transaction, options);

@@ -17,6 +17,16 @@ import type { Receipt, Transaction } from './types.js';
 
 /** Limits the calls in a batch, so that their transactions and a no-op for each fit into one request. */
 const maxCalls = maxBatchLength / 2;
+/**
+ * Closes a batch once its hooks have taken this long. Otherwise the first calls of a large batch could time out before
+ * anything is sent.
+ */
+const maxHookMs = 100;
+/**
+ * Calls with less time left go to the back of the queue. Under overload, the oldest calls would otherwise take every
+ * turn and then time out, and no call would succeed.
+ */
+const minTimeLeftMs = 3 * maxHookMs;
 /** A rejection takes two rounds in which no call ends. Further rounds without progress are spaced out. */
 const roundsWithoutBackoff = 2;
 /** The shortest interval at which a call checks its deadline while the clock is stopped. */
@@ -84,27 +94,33 @@ export class SendQueue {
   async resume(tx: Transaction, { hook, signal }: ResumeOptions): Promise<Receipt<any>> {
     const verifying = draftOf(tx, this.account, this.keys);
     this.#verified = Promise.allSettled([this.#verified, verifying]).then(() => {});
-    const draft = await verifying;
+    const { draft, genuine } = await verifying;
     const call = new Call({ messages: draft.messages, max_height: draft.max_height }, hook);
     call.signed = { tx, draft };
     call.stored = true;
+    call.genuine = genuine;
+    call.replaceable = genuine && !!hook; // without a hook, nothing would record the replacement
     this.#resumed.push(call);
     return this.#wait(call, signal);
   }
 
   /** Returns the result of a queued call, and ends the call when its signal is aborted or its time is over. */
   async #wait(call: Call, signal: AbortSignal | undefined): Promise<Receipt<any>> {
+    const deadline = (call.deadline = this.#clock.now() + this.#timeoutMs);
     if (!this.#running) void this.#run();
-    const deadline = this.#clock.now() + this.#timeoutMs;
     while (!signal?.aborted && this.#clock.now() < deadline) {
       if (await pause(signal, Math.max(deadline - this.#clock.now(), deadlinePollMs), call.result)) return call.result;
     }
-    // Only the hook's result tells which transaction the caller may resume. If the hook fails, another copy of the
-    // service may own the order, and resuming the new transaction would pay twice.
-    if (call.storing) await call.storing;
     this.#abortReason = signal?.reason ?? new DOMException(`no result within ${this.#timeoutMs} ms`, 'TimeoutError');
-    const cause = this.#submitter.lastFailure ?? this.#abortReason;
-    call.giveUp(call.signed ? cause : new UnavailableError(`nothing was sent: ${messageOf(cause)}`, { cause }));
+    if (call.storing) {
+      // The write may still be committed, or another copy of the service may own the order. Only the database knows
+      // which transaction may be resumed, so the error carries none.
+      call.fail(because('the hook did not finish, so read the order again', this.#abortReason));
+      call.storing.abort(this.#abortReason);
+    } else {
+      const cause = this.#submitter.lastFailure ?? this.#abortReason;
+      call.giveUp(call.signed ? cause : new UnavailableError(`nothing was sent: ${messageOf(cause)}`, { cause }));
+    }
     return call.result;
   }
 
@@ -125,9 +141,9 @@ export class SendQueue {
         if (!call.ended) this.#batch.push(new Flight(call.signed!.draft, call));
       }
       if (this.#batch.length === 0) {
-        this.#unsigned = this.#unsigned.filter((call) => !call.ended);
-        if (this.#unsigned.length === 0) break;
-        await this.#signBatch(this.#unsigned.splice(0, maxCalls));
+        const unsigned = this.#takeUnsigned();
+        if (unsigned.length === 0) break;
+        await this.#signBatch(unsigned);
         continue;
       }
       const calls = this.#batch.map((flight) => flight.call!);
@@ -138,6 +154,15 @@ export class SendQueue {
       idleRounds = this.#batch.length < calls.length ? 0 : idleRounds + 1;
     }
     this.#running = false;
+  }
+
+  /** Removes the calls for the next batch from the queue. */
+  #takeUnsigned(): Call[] {
+    const waiting = this.#unsigned.filter((call) => !call.ended);
+    const limit = this.#clock.now() + minTimeLeftMs;
+    const late = (call: Call) => call.deadline < limit;
+    this.#unsigned = [...waiting.filter((call) => !late(call)), ...waiting.filter(late)];
+    return this.#unsigned.splice(0, maxCalls);
   }
 
   /** Runs work with a signal that is aborted when all of its calls have ended. If the work fails, they give up. */
@@ -157,12 +182,19 @@ export class SendQueue {
     return this.#onBehalfOf(calls, async (signal) => {
       // The nonce is not cached, because other processes may share the account.
       const next = await this.#submitter.next(this.account, signal);
-      for (const call of calls) {
+      let hookMs = 0;
+      for (const [i, call] of calls.entries()) {
+        if (hookMs >= maxHookMs) {
+          this.#unsigned.unshift(...calls.slice(i));
+          break;
+        }
         if (call.ended) continue;
         const draft = { ...next, ...call.content };
         const tx = await this.#sign(draft, call.result).catch((e) => call.fail(e));
         if (!tx || call.ended) continue;
-        await (call.storing = this.#store(call, tx, draft));
+        const start = this.#clock.now();
+        await Promise.race([this.#store(call, tx, draft), call.result.catch(() => {})]); // a hook may never settle
+        if (call.hook) hookMs += this.#clock.now() - start;
         if (call.ended) continue;
         this.#batch.push(new Flight(draft, call));
         next.nonce++;
@@ -184,11 +216,16 @@ export class SendQueue {
   async #store(call: Call, tx: Transaction, draft: Draft): Promise<void> {
     const { hook } = call;
     try {
-      if (hook) await hook(call.signed?.tx, tx);
+      if (hook) {
+        call.storing = new AbortController();
+        await hook(call.signed?.tx, tx, call.storing.signal);
+      }
       call.signed = { tx, draft };
       call.stored = !!hook;
     } catch (e) {
       call.fail(e);
+    } finally {
+      call.storing = undefined;
     }
   }
 
@@ -219,18 +256,19 @@ export class SendQueue {
     this.#unsigned.unshift(...dead);
   }
 
-  /** Returns the sorted batch, with a flight that only has a no-op for each missing nonce. */
+  /** Returns the sorted batch, with a no-op flight for each missing nonce below a genuine transaction. */
   #withFillers(batch: Flight[]): Flight[] {
     const flights: Flight[] = [];
     let next = this.#gap ?? Infinity;
     let room = maxCalls;
     for (const flight of batch) {
-      for (; next < flight.nonce && room > 0; next++, room--) {
+      const { genuine } = flight.call!;
+      for (; genuine && next < flight.nonce && room > 0; next++, room--) {
         if (!this.#fillers.has(next)) this.#fillers.set(next, new Flight({ ...flight.draft, nonce: next }));
         flights.push(this.#fillers.get(next)!);
       }
       flights.push(flight);
-      next = Math.max(next, flight.nonce + 1);
+      if (genuine || flight.nonce === next) next = Math.max(next, flight.nonce + 1);
     }
     return flights;
   }

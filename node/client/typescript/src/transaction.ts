@@ -2,7 +2,7 @@ import { digest, hex, join } from './bytes.js';
 import { check } from './errors.js';
 import { RawJSON, parse, parseKeepingSource, sourceOf, stringify } from './json.js';
 import { type Signer, verify } from './keys.js';
-import type { Int, Transaction } from './types.js';
+import type { Int, KeySignature, Transaction } from './types.js';
 import { isWalletKey, verifyWallet } from './wallet.js';
 
 const domain = 'baton/tx/v1\n';
@@ -53,25 +53,35 @@ export async function signTransaction(draft: Draft, key: Signer, ...cosigners: S
 export const salted = (draft: Draft): Draft => ({ ...draft, salt: hex(crypto.getRandomValues(new Uint8Array(16))) });
 
 /**
- * Returns the draft of a transaction that all keys have signed for the account, and throws otherwise. A sender may sign
- * the draft again, so without these checks anybody who can write to a service's database could spend its funds.
+ * Returns the draft of a transaction of the account, and throws for any other transaction. `genuine` reports whether
+ * all keys have signed it. Only then may the draft be signed again, or anybody who can write to a service's database
+ * could spend its funds.
  */
-export async function draftOf(tx: Transaction, account: string, keys: Signer[]): Promise<Draft> {
+export async function draftOf(
+  tx: Transaction,
+  account: string,
+  keys: Signer[],
+): Promise<{ draft: Draft; genuine: boolean }> {
   const payload = parseKeepingSource(tx.payload);
   check(accountIn(payload) === account, 'the transaction belongs to another account');
-  const message = join([domain, tx.payload]);
-  const signatures = [{ public_key: payload.public_key, signature: tx.signature }, ...(tx.signatures ?? [])];
-  for (const { publicKey } of keys) {
-    const signature = signatures.find((s) => s.public_key.toLowerCase() === publicKey)?.signature;
-    check(
-      signature && (await (isWalletKey(publicKey) ? verifyWallet : verify)(publicKey, message, signature)),
-      "the transaction is not signed by the sender's keys",
-    );
-  }
   const { chain_id, genesis, nonce, max_height } = payload;
+  check(Number.isSafeInteger(nonce) && nonce >= 0, 'the transaction has no valid nonce');
+  const signatures = [{ public_key: payload.public_key, signature: tx.signature }, ...(tx.signatures ?? [])];
+  let genuine = true;
+  for (const { publicKey } of keys) genuine &&= await isSignedBy(publicKey, tx.payload, signatures);
   // Parsing and encoding again could change a number, such as 1.0 or a decimal with many digits.
   const messages = payload.messages.map((m: object) => new RawJSON(sourceOf(m)!));
-  return { chain_id, genesis, account, nonce, messages, max_height };
+  return { draft: { chain_id, genesis, account, nonce, messages, max_height }, genuine };
+}
+
+async function isSignedBy(publicKey: string, payload: string, signatures: KeySignature[]): Promise<boolean> {
+  try {
+    const own = signatures.find((s) => s.public_key.toLowerCase() === publicKey);
+    const verifier = isWalletKey(publicKey) ? verifyWallet : verify;
+    return !!own && (await verifier(publicKey, join([domain, payload]), own.signature));
+  } catch {
+    return false; // the signature is malformed
+  }
 }
 
 /** Returns the account of a parsed payload. */

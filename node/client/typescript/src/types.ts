@@ -67,15 +67,19 @@ export interface Transaction {
  *
  * The hook must be a durable compare-and-swap: it stores `next` only if the order is still open and still holds
  * `previous`, and throws otherwise. That stops two copies of a service from both signing the same order. Record a
- * rejection under the same condition, that is, only if the order still holds the last transaction of your call.
+ * rejection under the same condition, that is, only if the order still holds the last transaction of your call, and do
+ * so before you tell anyone. Until then, another copy may replace the transaction and pay the order.
  *
  * If the hook throws, `next` is not sent and the call throws the same error. That says nothing about the order, because
  * the write may have been committed, or another copy may have taken over. Read the order again and resume it.
  *
- * The hooks of one sender run one at a time, and a call outlasts its timeout while its hook runs. So give the hook its
- * own timeout, and never wait for the sender in it.
+ * If the call times out or is cancelled while the hook runs, `signal` is aborted and the sender stops waiting for the
+ * hook. The call throws a plain Error without a transaction. The write may still be committed, so read the order again.
+ *
+ * Otherwise the hooks of one sender run one at a time, so a hook that takes 5 ms limits the sender to fewer than 200
+ * calls a second. Never wait for the sender in a hook.
  */
-export type Hook = (previous: Transaction | undefined, next: Transaction) => void | Promise<void>;
+export type Hook = (previous: Transaction | undefined, next: Transaction, signal: AbortSignal) => void | Promise<void>;
 
 /** The place of a final transaction in the chain, and its events. */
 export interface Receipt<A extends Application = Untyped> {

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { RejectedError, UnavailableError, UnknownOutcomeError } from '../dist/errors.js';
 import { generateKey, signTransaction, transactionHash } from '../dist/index.js';
 import { parse } from '../dist/json.js';
@@ -256,20 +257,91 @@ test('a failing hook sends nothing and leaves no gap', async (t) => {
   assert.deepEqual([model.balance, model.noops], [funds - 2, 0]);
 });
 
-test('a call that is cancelled during its hook reports what the hook did', async (t) => {
-  const sender = new Model(t).sender();
-  for (const stores of [true, false]) {
+for (const ending of ['signal', 'timeout']) {
+  test(`a ${ending} ends a call whose hook never settles, and the sender continues`, async (t) => {
+    const model = new Model(t);
+    const sender = model.sender({ timeoutMs: 1000 });
     const stop = new AbortController();
-    let stored;
-    async function hook(_, next) {
-      stop.abort();
-      await new Promise(setImmediate);
-      if (!stores) throw new Error('conflict');
-      stored = next;
+    let hookSignal;
+    function hook(_previous, _next, signal) {
+      hookSignal = signal;
+      if (ending === 'signal') stop.abort();
+      return new Promise(() => {});
     }
-    const e = await failureOf(sender.send(pay(1), { hook, signal: stop.signal }));
-    assert.deepEqual([e.name, e.transaction], [stores ? 'UnknownOutcomeError' : 'Error', stored]);
+    const stuck = failureOf(sender.send(pay(1), { hook, signal: stop.signal }));
+    if (ending === 'timeout') await sleep(900); // so that the next call has a later deadline
+    const [e] = await Promise.all([stuck, sender.send(pay(2))]);
+    assert.deepEqual([e.name, e.transaction], ['Error', undefined]);
+    assert.equal(e.cause.name, ending === 'signal' ? 'AbortError' : 'TimeoutError');
+    assert.equal(hookSignal.reason, e.cause);
+    assert.deepEqual([model.balance, model.noops], [funds - 2, 0]);
+  });
+}
+
+test('a replacement that is stored after its call has ended is paid once, by the next resume', async (t) => {
+  const model = new Model(t);
+  const sender = model.sender();
+  await sender.send(pay(1));
+  const stop = new AbortController();
+  let stored = await signed(0, pay(10));
+  let commit;
+  function slowHook(_, next) {
+    stop.abort();
+    return new Promise((resolve) => (commit = () => resolve((stored = next))));
   }
+  const e = await failureOf(sender.resume(stored, { hook: slowHook, signal: stop.signal }));
+  assert.deepEqual([e.name, e.transaction], ['Error', undefined]);
+  commit();
+  await sender.send(pay(2)); // takes the nonce of the stored replacement
+  assert.equal(model.balance, funds - 3);
+  await sender.resume(stored, { hook: (_, next) => void (stored = next) });
+  assert.deepEqual([model.balance, model.executed.at(-1)], [funds - 13, stored]);
+});
+
+/** Stops the clock that the sender reads, and returns a function that advances it. */
+function manualClock(t) {
+  let now = 0;
+  t.mock.method(performance, 'now', () => now);
+  return (ms) => void (now += ms);
+}
+
+test('a batch closes after 100 ms of hooks', async (t) => {
+  const advance = manualClock(t);
+  const model = new Model(t);
+  const sender = model.sender();
+  const receipts = await Promise.all([1, 2, 3, 4, 5].map((n) => sender.send(pay(n), { hook: () => advance(50) })));
+  assert.deepEqual(receipts.map((r) => r.height), [0, 0, 1, 1, 2]);
+  assert.deepEqual([model.signatures, model.noops], [5, 0]);
+});
+
+test('calls near their deadline go last', async (t) => {
+  const advance = manualClock(t);
+  const model = new Model(t);
+  const timeoutMs = 20_000;
+  const sender = model.sender({ timeoutMs });
+  const old = sender.send(pay(1));
+  advance(timeoutMs - 299);
+  const receipts = await Promise.all([old, sender.send(pay(2)), sender.send(pay(3))]);
+  assert.deepEqual(receipts.map((r) => r.index), [2, 0, 1]);
+});
+
+test('resume without a hook never signs again', async (t) => {
+  const model = new Model(t);
+  await model.sender().send(pay(1));
+  const dead = await signed(0, pay(5));
+  for (let i = 0; i < 2; i++)
+    await assert.rejects(model.sender().resume(dead), { name: 'RejectedError', code: 'bad_nonce' });
+  assert.deepEqual([model.signatures, model.balance], [1, funds - 1]);
+});
+
+test('behind a refused gap filler, only a transaction without a copy is rejected', async (t) => {
+  const model = new Model(t);
+  model.refusesNoops = true;
+  const sender = model.sender();
+  const calls = [sender.send(pay(overdraft)), sender.send(pay(1)), sender.send(pay(1), { hook() {} })];
+  const [, unexposed, stored] = await Promise.all(calls.map(failureOf));
+  assert.deepEqual([unexposed.name, unexposed.code, unexposed.cause.appCode], ['RejectedError', 'bad_nonce', 'no_fee']);
+  assert.deepEqual([stored.name, stored.cause.cause.appCode], ['UnknownOutcomeError', 'no_fee']);
 });
 
 test('a call that ends in the queue has signed nothing, and a timeout names the last failure', async (t) => {
@@ -288,22 +360,50 @@ test('a call that ends in the queue has signed nothing, and a timeout names the 
   assert.equal(model.signatures, 1);
 });
 
-test('resume accepts only what all keys of the sender have signed for its account', async (t) => {
-  const sender = new Model(t).sender();
-  const stranger = await generateKey();
+const stranger = await generateKey();
+const signedByStranger = (nonce) =>
+  signTransaction({ ...chain, account: key.publicKey, nonce, messages: pay(1) }, stranger);
+
+test('a transaction of other keys is settled, but is not signed again and fills no gaps', async (t) => {
+  const model = new Model(t);
+  const resume = (tx) => model.sender().resume(tx, { hook: () => assert.fail('it was signed again') });
+  const valid = await signedByStranger(0);
+  assert.equal((await resume(valid)).hash, transactionHash(valid));
+
   const own = await signed(0, pay(1));
-  const foreign = await signTransaction({ ...chain, account: key.publicKey, nonce: 0, messages: pay(1) }, stranger);
-  await assert.rejects(sender.resume({ ...own, payload: own.payload.replace(':1}', ':9}') }), /not signed/);
-  await assert.rejects(sender.resume(foreign), /not signed/);
+  const altered = { ...own, payload: own.payload.replace(':1}', ':9}') };
+  for (const tx of [altered, { ...own, signature: 'not hex' }, { ...valid, payload: `${valid.payload} ` }])
+    await assert.rejects(resume(tx), { name: 'RejectedError', code: 'bad_nonce' });
+  await assert.rejects(resume(await signedByStranger(1000)), { name: 'UnknownOutcomeError', message: /lower nonce/ });
+  assert.deepEqual([model.signatures, model.executed.length], [0, 1]);
+});
+
+test('after a key rotation, the new key cancels a transaction, and fills only its own gaps', async (t) => {
+  const model = new Model(t);
+  const sender = model.sender();
+  model.respond = (_, tx, execute) =>
+    parse(tx.payload).public_key === stranger.publicKey ? refusal(401, 'bad_signature') : execute();
+  const stored = await Promise.all([signedByStranger(0), signed(2, pay(1)), signedByStranger(50)]);
+  const [old, own, distant] = await Promise.allSettled(stored.map((tx) => sender.resume(tx)));
+  assert.deepEqual([old.reason.name, old.reason.code], ['RejectedError', 'bad_signature']);
+  assert.equal(own.value.hash, transactionHash(stored[1]));
+  assert.ok(distant.reason instanceof UnknownOutcomeError);
+  assert.equal(model.noops, 2);
+});
+
+test('a transaction is genuine only if all keys of the sender have signed it for its account', async (t) => {
+  const sender = new Model(t).sender();
   await assert.rejects(sender.resume(await signed(0, pay(1), { account: stranger.publicKey })), /another account/);
-  await assert.rejects(draftOf(own, key.publicKey, [key, stranger]), /not signed/);
+  await assert.rejects(sender.resume(await signed('first', pay(1))), /no valid nonce/);
+  assert.equal((await draftOf(await signed(0, pay(1)), key.publicKey, [key, stranger])).genuine, false);
 
   // These include cosigners and a wallet. The keys cannot sign, so no wallet is prompted.
   const { transactions } = JSON.parse(readFileSync(new URL('../../testdata/vectors.json', import.meta.url)));
   for (const { request, account, keys, messages } of transactions) {
     const signers = keys.map((k) => ({ publicKey: k.public_key }));
-    assert.deepEqual((await draftOf(request, account, signers)).messages.map((m) => m.text), messages);
-    await assert.rejects(draftOf({ ...request, payload: `${request.payload} ` }, account, signers), /not signed/);
+    const { draft, genuine } = await draftOf(request, account, signers);
+    assert.deepEqual([draft.messages.map((m) => m.text), genuine], [messages, true]);
+    assert.equal((await draftOf({ ...request, payload: `${request.payload} ` }, account, signers)).genuine, false);
   }
 });
 
