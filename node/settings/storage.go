@@ -49,7 +49,9 @@ type Retention struct {
 	// longer than all others keep them can come back only by a snapshot.
 	Blocks int `json:"blocks" unit:"blocks"`
 	// Receipts is how long the transactions of a removed block can still be looked up, at least "24h". "0s" or "off"
-	// keeps all. A transaction that is submitted again after that is answered receipt_gone.
+	// keeps all. A transaction that is submitted again after that is answered receipt_gone. Pruning receipts
+	// requires order IDs in the application, so that it can reject duplicate payments. Without them, even a single
+	// process gets outcomes that stay unknown for good, because its next call reuses the nonce of a call that timed out.
 	Receipts Duration `json:"receipts"`
 }
 
