@@ -16,7 +16,8 @@ type Wait string
 const (
 	// WaitFinal answers with a [Receipt] when the transaction is final. It is the default.
 	WaitFinal Wait = "final"
-	// WaitAccepted answers with [Accepted] when the transaction is on its way to the leader.
+	// WaitAccepted answers with [Accepted] when the transaction is on its way to the leader. A node that has no
+	// leader for 5 s responds with [CodeNoLeader] and discards the transaction.
 	WaitAccepted Wait = "accepted"
 )
 

@@ -31,8 +31,8 @@ func (c *Client) Submit(ctx context.Context, tx *block.Tx) (Receipt, error) {
 	return c.submit(ctx, tx, api.WaitFinal)
 }
 
-// SubmitAsync sends tx to the first node that accepts it and returns the hash. It promises nothing durable;
-// [Client.Receipt] shows when the transaction is final. The errors are those of [Client.Submit].
+// SubmitAsync sends tx to the first node that has a leader and accepts it, and returns the hash. It promises nothing
+// durable; [Client.Receipt] shows when the transaction is final. The errors are those of [Client.Submit].
 func (c *Client) SubmitAsync(ctx context.Context, tx *block.Tx) (block.Hash, error) {
 	r, err := c.submit(ctx, tx, api.WaitAccepted)
 	return r.Hash, err

@@ -50,6 +50,12 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api
 		valid = append(valid, p.Raw)
 		places = append(places, &out[i])
 	}
+	if wait == api.WaitAccepted && len(valid) > 0 && !r.upstream.awaitLeader(ctx) {
+		for _, o := range places {
+			o.Err = api.NoLeader(0)
+		}
+		return out
+	}
 	for i, got := range r.upstream.txs.SubmitAll(ctx, valid, wait) {
 		switch o := places[i]; {
 		case got.Err != nil:

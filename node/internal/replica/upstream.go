@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/submit"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -80,6 +81,13 @@ func (u *upstream) close() {
 
 // view returns the newest view of the cluster. It is old if no processor answers.
 func (u *upstream) view() *view { return u.newest.Load() }
+
+// awaitLeader waits as long as a processor would for a leader, and reports whether a recent view names one.
+func (u *upstream) awaitLeader(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, submit.NoLeaderAfter)
+	defer cancel()
+	return u.newest.Wait(ctx, func(v *view) bool { return v.Leader != "" && time.Since(v.at) <= readyAge })
+}
 
 // watchAll reads the events of one processor after the other until ctx ends.
 func (r *Replica) watchAll(ctx context.Context) {

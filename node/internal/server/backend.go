@@ -18,7 +18,7 @@ type Backend interface {
 	// SubmitParsed forwards up to [api.MaxList] transactions to the leader, in their order, and returns an outcome for
 	// each. They are results of the [Parser], and include those with a fault: the backend chooses their answer. With
 	// [api.WaitFinal] it returns when all are final or rejected, also after leader changes, or when ctx ends. With
-	// [api.WaitAccepted] it only checks them and starts to forward them, which promises nothing durable.
+	// [api.WaitAccepted] it checks them, waits for a leader and starts to forward them, which promises nothing durable.
 	//
 	// An [*api.Error] with [api.CodeNoLeader] or [api.CodeOverloaded] means that the transaction was never proposed.
 	// Any error that is no *Error means that the outcome is unknown.

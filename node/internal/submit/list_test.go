@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
@@ -20,7 +22,7 @@ func (b *bench) parsed(raw ...*block.Tx) []chain.Parsed { return b.exec.ParseReq
 
 // startOne starts a request with one transaction. A receipt that is known at once is in an answered record.
 func (b *bench) startOne(raw *block.Tx) (*pending, error) {
-	s := b.start(b.t.Context(), b.parsed(raw))[0]
+	s := b.start(b.t.Context(), b.parsed(raw), api.WaitFinal)[0]
 	if s.p == nil && s.answer.Err == nil {
 		s.p = &pending{done: make(chan struct{})}
 		s.p.resolve(s.answer.Receipt, nil)
@@ -44,7 +46,7 @@ func TestListTravelsInOneMessage(t *testing.T) {
 			list = append(list, b.raw(0, nonce))
 			nonce++
 		}
-		b.start(t.Context(), b.parsed(list...))
+		b.start(t.Context(), b.parsed(list...), api.WaitFinal)
 	}
 	nonce = 0
 	v := &replication.View{Leader: "node1", Term: 1, Leading: true}
@@ -86,7 +88,7 @@ func (b *bench) startList(n uint64) (hashes []block.Hash) {
 		raw = append(raw, b.raw(0, i))
 		hashes = append(hashes, raw[i].Hash())
 	}
-	b.start(b.t.Context(), b.parsed(raw...))
+	b.start(b.t.Context(), b.parsed(raw...), api.WaitFinal)
 	return hashes
 }
 
@@ -141,12 +143,41 @@ func TestListWithoutRoomHasNoGap(t *testing.T) {
 	b := newBench(t)
 	raw := []*block.Tx{b.raw(0, 0), b.raw(0, 1), b.raw(0, 2)}
 	raw[1] = block.SignTx(b.keys[0], append(raw[1].Payload, ' '))
+	b.view.Store(&replication.View{Leader: "node2", Term: 1})
 	b.room = fairshare.NewBacklog(100, raw[0].Size()+raw[2].Size())
 	for i, got := range b.Submit(t.Context(), b.parsed(raw...), api.WaitAccepted) {
 		refusal, _ := errors.AsType[*api.Error](got.Err)
 		if overloaded := refusal != nil && refusal.Code == api.CodeOverloaded; overloaded != (i > 0) {
 			t.Errorf("transaction %d: %v", i, got.Err)
 		}
+	}
+}
+
+func TestAcceptedWaitsForLeader(t *testing.T) {
+	elect := func(b *bench) { b.view.Store(&replication.View{Leader: "node2", Term: 1}) }
+	for name, test := range map[string]struct {
+		afterOneSecond func(*bench)
+		took           time.Duration
+		accepted       bool
+	}{
+		"a leader is elected": {elect, time.Second, true},
+		"no leader":           {func(*bench) {}, NoLeaderAfter, false},
+		"the node stops":      {(*bench).Stop, time.Second, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBench(t)
+			time.AfterFunc(time.Second, func() { test.afterOneSecond(b) })
+			began := time.Now()
+			got := b.Submit(t.Context(), b.parsed(b.raw(0, 0)), api.WaitAccepted)[0]
+			refusal, _ := errors.AsType[*api.Error](got.Err)
+			noLeader := refusal != nil && refusal.Code == api.CodeNoLeader
+			if test.accepted && got.Err != nil || !test.accepted && !noLeader || time.Since(began) != test.took {
+				t.Errorf("%s: error %v after %v", name, got.Err, time.Since(began))
+			}
+			if kept := b.Load().Transactions > 0; kept != test.accepted {
+				t.Errorf("%s: the transaction is pending: %v", name, kept)
+			}
+		})
 	}
 }
 
@@ -157,7 +188,7 @@ func TestAttemptsGoToThePresentLeader(t *testing.T) {
 	b.lead("node2", 1)
 	b.submit(0, 0)
 	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
-	b.start(t.Context(), b.parsed(b.raw(0, 1)))
+	b.start(t.Context(), b.parsed(b.raw(0, 1)), api.WaitFinal)
 	old, present := b.view.Load(), &replication.View{Leader: "node1", Term: 2, Leading: true}
 	if b.nextForward(present) != nil {
 		t.Fatal("nonce 1 goes to the new leader before nonce 0 is queued again")

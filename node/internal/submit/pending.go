@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/catchup/repair"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
@@ -80,10 +81,10 @@ func (p *pending) resolve(r api.Receipt, err error) {
 // Submit brings up to [api.MaxList] parsed transactions to the leader, in their order, and returns an outcome for each.
 // With [api.WaitFinal] it returns when all are final or impossible. If ctx ends first, the unfinished outcomes get its
 // error. Their transactions stay pending, and may still become final. With [api.WaitAccepted] it returns when they are
-// on their way to the leader.
+// on their way to the leader, or discards them with [api.NoLeader] if there is no leader within [NoLeaderAfter].
 func (t *Tracker) Submit(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
-	for i, s := range t.start(ctx, txs) {
+	for i, s := range t.start(ctx, txs, wait) {
 		switch {
 		case s.p == nil:
 			out[i] = s.answer
@@ -117,7 +118,7 @@ type started struct {
 }
 
 // start checks transactions and starts them on their way.
-func (t *Tracker) start(ctx context.Context, txs []chain.Parsed) []started {
+func (t *Tracker) start(ctx context.Context, txs []chain.Parsed, wait api.Wait) []started {
 	list := make([]started, len(txs))
 	now := t.cfg.Pool.Uptime()
 	first := t.cfg.Chain.State()
@@ -149,6 +150,9 @@ func (t *Tracker) start(ctx context.Context, txs []chain.Parsed) []started {
 			s.p = &pending{tx: result.Tx, since: now, unusedAt: before.Height(), done: make(chan struct{})}
 		}
 	}
+	if wait == api.WaitAccepted {
+		t.awaitLeader(ctx, list)
+	}
 	added := t.add(fairshare.ClientFrom(ctx), list)
 	// A transaction may have become final after its nonce was looked up and before it was pending.
 	if st := t.cfg.Chain.State(); st != first {
@@ -162,6 +166,28 @@ func (t *Tracker) start(ctx context.Context, txs []chain.Parsed) []started {
 		}
 	}
 	return list
+}
+
+// awaitLeader delays the valid transactions of a list until a leader is known, and replaces them with no_leader if that
+// takes too long. Otherwise a node that is cut off would accept them, and its clients would never try another node.
+func (t *Tracker) awaitLeader(ctx context.Context, list []started) {
+	hasLeader := func(v *replication.View) bool { return v.Leader != "" }
+	if hasLeader(t.cfg.View.Load()) || !slices.ContainsFunc(list, func(s started) bool { return s.p != nil }) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, NoLeaderAfter)
+	defer cancel()
+	defer context.AfterFunc(t.accepting, cancel)() //nolint:contextcheck // Stop also ends the wait
+	elected := t.cfg.View.Wait(ctx, hasLeader)
+	for i, s := range list {
+		switch {
+		case s.p == nil:
+		case elected:
+			s.p.since = t.cfg.Pool.Uptime()
+		default:
+			list[i] = started{answer: api.Outcome{Err: api.NoLeader(0)}}
+		}
+	}
 }
 
 // Refusal returns why a parsed transaction of a client is refused, or nil. It refuses those that only the leader makes

@@ -94,6 +94,9 @@ type Tracker struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of those requests; they begin under the lock, and not after stopped is set
 
+	accepting     context.Context // ends with Stop
+	stopAccepting context.CancelFunc
+
 	mu       sync.Mutex
 	pending  map[block.Hash]*pending
 	nonces   map[accountNonce]int    // the number of pending transactions with each nonce
@@ -135,10 +138,11 @@ type session struct {
 	end    context.CancelFunc
 }
 
+// NoLeaderAfter is how long a transaction that no leader has seen waits for one.
+const NoLeaderAfter = 5 * time.Second
+
 const (
 	defaultAskAfter = time.Second
-	// noLeaderAfter is how long a transaction that no leader has seen waits for one.
-	noLeaderAfter = 5 * time.Second
 	// sweepEvery is how often pending transactions are checked, and retryAfter the first delay after a leader did not
 	// take one.
 	sweepEvery = 100 * time.Millisecond
@@ -158,6 +162,7 @@ func New(cfg Config) *Tracker {
 	}
 	t.paced.Stop()
 	t.ctx, t.cancel = context.WithCancel(context.Background())
+	t.accepting, t.stopAccepting = context.WithCancel(context.Background())
 	return t
 }
 
@@ -166,6 +171,7 @@ func (t *Tracker) Stop() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.stopped = true
+	t.stopAccepting()
 	for _, p := range t.pending {
 		t.giveUp(p, api.NoLeader(0))
 	}
@@ -239,7 +245,7 @@ func (t *Tracker) sweep() bool {
 	for _, p := range t.pending {
 		age := now - p.since
 		switch {
-		case age > t.cfg.PendingFor, age > noLeaderAfter && v.Leader == "" && !p.mayBeProposed():
+		case age > t.cfg.PendingFor, age > NoLeaderAfter && v.Leader == "" && !p.mayBeProposed():
 			t.giveUp(p, api.NoLeader(0))
 		case p.forwarding || p.rejection != nil || v.Leader == "":
 		case p.term != v.Term:

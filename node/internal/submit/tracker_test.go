@@ -385,14 +385,14 @@ func TestQueueIsBounded(t *testing.T) {
 func TestGivingUp(t *testing.T) {
 	b := newBench(t)
 	unseen := b.submit(0, 0)
-	b.pass(noLeaderAfter + 1)
+	b.pass(NoLeaderAfter + 1)
 	b.want(unseen, api.CodeNoLeader)
 
 	b.lead("node2", 1)
 	seen := b.submit(1, 0)
 	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
 	b.lead("", 1)
-	b.pass(noLeaderAfter + 1)
+	b.pass(NoLeaderAfter + 1)
 	b.wantOpen(seen)
 	b.pass(30 * time.Second)
 	b.want(seen, api.CodeUnknownOutcome)
@@ -411,7 +411,7 @@ func (b *bench) submitAs(client fairshare.Client, user int, from, count uint64) 
 	for nonce := from; nonce < from+count; nonce++ {
 		raw = append(raw, b.raw(user, nonce))
 	}
-	return b.start(fairshare.WithClient(b.t.Context(), client), b.parsed(raw...))
+	return b.start(fairshare.WithClient(b.t.Context(), client), b.parsed(raw...), api.WaitFinal)
 }
 
 // The client that holds the most loses its newest transactions. It gets 429 only if no leader can have them (S2).
