@@ -180,8 +180,8 @@ func (c *call[T]) onResult(got result[T]) bool {
 // conclude returns the result of the call, given its first final answer. endAttempts cancels the open attempts.
 //
 // A refusal waits for the open attempts. Each node judges its own copy of a transaction, so the refusal is certain only
-// when the other nodes have refused it too (raftify/PROTOCOL.md, T3). And a node that is behind answers not_found where
-// a slower one has the data.
+// when the other nodes have refused it too (raftify/PROTOCOL.md, T3). And a node that has pruned its history, or has
+// no index, refuses a read that a slower node can serve.
 func (c *call[T]) conclude(first result[T], endAttempts func()) (T, error) {
 	// A nonce that is too high is refused only after 2 s. That is no measure of the cluster's speed, and any stranger
 	// could send such transactions through the one client of a replica.

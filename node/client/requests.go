@@ -30,8 +30,8 @@ const (
 	stateAnswerBytes   = 8 << 20 // hex of a 1 MiB value, twice, and of its node
 )
 
-// Receipt returns the receipt of a final transaction. If the answering node has none, the error is an [*APIError] with
-// the code not_found. The transaction may still become final, or be older than the receipts that the nodes keep.
+// Receipt returns the receipt of a final transaction. An [*APIError] with the code not_found means that the transaction
+// was not final when the call started, or is older than the receipts that the nodes keep. It may still become final.
 func (c *Client) Receipt(ctx context.Context, hash block.Hash) (Receipt, error) {
 	return getHistory[Receipt](ctx, c, "/v1/transactions/"+hash.String(), receiptAnswerBytes)
 }
@@ -98,7 +98,7 @@ func (c *Client) block(ctx context.Context, name string) (*Block, error) {
 }
 
 // Blocks returns up to limit final blocks from height from on, in ascending order. It returns at most 1000 blocks, and
-// fewer if they are large. An empty result means that the answering node has no such blocks.
+// fewer if they are large. An empty result means that block from was not final when the call started, or is pruned.
 func (c *Client) Blocks(ctx context.Context, from block.Height, limit int) ([]*Block, error) {
 	path := "/v1/blocks?from=" + formatHeight(from) + "&limit=" + strconv.Itoa(limit)
 	blocks, err := getHistory[api.Blocks](ctx, c, path, blockAnswerBytes)

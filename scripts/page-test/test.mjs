@@ -370,7 +370,8 @@ async function main() {
       assert.deepEqual(await page.locator('.member .lag').allTextContents(), ['–', '–', '–']);
       await checkAccessibility(page, 'nobody leads');
       await shot(page, 'nobody');
-      assert.match(await search(page, cluster.key.publicKey, 'Account'), /has no leader/);
+      expected.push(/status of 503.*\/v1\/transactions\//);
+      assert.match(await search(page, cluster.key.publicKey, 'Account'), /cannot tell now.*has no leader/s);
       await closeFound(page);
     });
 

@@ -47,8 +47,11 @@ func newBlockShowCmd(p *Program) *cobra.Command {
 			}
 			defer done()
 			b, err := fetchBlock(ctx, c, height)
-			if height == nil && err == nil || client.IsCode(err, api.CodeNotFound) {
-				if s, err := c.Status(ctx); err == nil {
+			if height == nil && err == nil || client.IsCode(err, api.CodeNoLeader) {
+				// The wait for a leader may have used up ctx.
+				statusCtx, cancel := context.WithTimeout(cmd.Context(), tailTimeout)
+				defer cancel()
+				if s, err := c.Status(statusCtx); err == nil {
 					p.warnOfTail(cmd, datadir.TailOf(&s))
 				}
 			}
@@ -69,6 +72,9 @@ func newBlockShowCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
+// tailTimeout limits the request that asks a node for blocks that it does not know to be final.
+const tailTimeout = 3 * time.Second
+
 // parseHeight parses a height. It returns nil for latest.
 func parseHeight(text string) (*block.Height, error) {
 	if text == "latest" {
@@ -88,6 +94,10 @@ func fetchBlock(ctx context.Context, c *client.Client, height *block.Height) (*c
 	b, err := c.Block(ctx, *height)
 	if client.IsCode(err, api.CodeNotFound) {
 		return nil, fmt.Errorf("no final block of height %d yet: %w", *height, err)
+	}
+	if client.IsCode(err, api.CodeNoLeader) {
+		return nil, fmt.Errorf("the node lacks block %d, and needs a leader to learn whether it is final: %w",
+			*height, err)
 	}
 	if err == nil && b.Height != *height {
 		return nil, fmt.Errorf("the node sent block %[2]d instead of block %[1]d", *height, b.Height)

@@ -311,6 +311,22 @@ func signedChain(t *testing.T, dir string) (genesis *block.Block, first block.Fi
 		config.PublicKey(n.ProcessorKey)
 }
 
+// During a recovery there is no leader, and the operator must still learn of blocks that may have been acknowledged.
+func TestBlockShowWithoutLeader(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/status" {
+			clitest.Reply(t, w, http.StatusOK, api.Status{Height: 1, DurableHeight: 2})
+			return
+		}
+		clitest.Reply(t, w, http.StatusServiceUnavailable, api.NoLeader(0).Body())
+	})
+	_, _, stderr := clitest.Run(t, batonProgram(), "block", "show", "2", "--api", url, "--timeout", "3s")
+	clitest.MustHave(t, stderr, "needs a leader", "also has blocks 2 to 2")
+}
+
 func TestBlockShow(t *testing.T) {
 	dir, _ := cluster(t)
 	zero, first, pub := signedChain(t, dir)

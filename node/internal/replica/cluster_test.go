@@ -287,13 +287,8 @@ func TestFollow(t *testing.T) {
 			t.Errorf("after a restart it begins at height %d", h)
 		}
 		last := w.pay()
-		got, err := r.api.Receipt(t.Context(), last.Hash)
-		w.until("it has the last block", func() bool {
-			got, err = r.api.Receipt(t.Context(), last.Hash)
-			return err == nil
-		})
-		if got != last {
-			t.Errorf("receipt %+v, the processor answered %+v", got, last)
+		if got, err := r.api.Receipt(t.Context(), last.Hash); err != nil || got != last {
+			t.Errorf("receipt %+v, error %v; the processor returned %+v", got, err, last)
 		}
 	})
 }

@@ -62,6 +62,11 @@
 // GET /v1/height answers a height that includes everything that was final on any node before the request. A node that
 // follows from outside of the cluster uses it for linearizable reads (package replica).
 //
+// # Missing blocks and receipts
+//
+// A node serves the blocks and receipts that it has without contacting the leader, because they never change. Before it
+// reports one as missing, it catches up as for a linearizable read, and without a leader it responds with 503.
+//
 // # Events
 //
 // GET /v1/events is a stream of server-sent events. Block events have the height as their id and come without gaps. A

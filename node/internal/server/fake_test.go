@@ -46,6 +46,7 @@ type backend struct {
 	bridges     api.Bridges
 	withdrawals []api.Withdrawal
 	ready       error
+	catchUp     func() error // called by ConsistentState
 	leading     bool
 	changes     []api.MemberRequest
 	transfer    func(context.Context, string) error
@@ -175,6 +176,13 @@ func (b *backend) Latest(context.Context) block.Height {
 }
 
 func (b *backend) ReadIndex(ctx context.Context) (block.Height, error) { return b.Latest(ctx), b.ready }
+
+func (b *backend) ConsistentState(context.Context) (*chain.State, error) {
+	if b.catchUp != nil {
+		return nil, b.catchUp()
+	}
+	return nil, nil
+}
 
 func (b *backend) Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {
 	if b.account != nil {

@@ -29,7 +29,7 @@ func TestUnreadBlocksCostNothing(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	const readers, size = 24, 512 << 10
-	b := newBackend(1)
+	b := newBackend(readers)
 	txs := []*block.Tx{block.SignTx(userKey, []byte(strings.Repeat("x", size)))}
 	blocks := make([]*block.Block, readers+1)
 	for h := range blocks {

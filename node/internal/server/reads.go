@@ -36,6 +36,11 @@ func (s *Server) getBlock(w http.ResponseWriter, r *http.Request) error {
 	} else if h, err = parseHeight("height", text); err != nil {
 		return err
 	}
+	if latest, err := s.catchUpTo(r.Context(), h); err != nil {
+		return err
+	} else if h > latest {
+		return api.NotFound(fmt.Sprintf("block %d is not final yet", h))
+	}
 	var answer *blockAnswer
 	if r.Method == http.MethodHead {
 		err = s.withBlock(r.Context(), h, func(block.Final) error { return nil })
@@ -43,10 +48,7 @@ func (s *Server) getBlock(w http.ResponseWriter, r *http.Request) error {
 		answer, err = s.openBlock(r.Context(), h)
 	}
 	if errors.Is(err, api.ErrNotFound) {
-		if h < s.backend.Latest(r.Context()) {
-			return api.NotFound(fmt.Sprintf("block %d is pruned on this node", h))
-		}
-		return api.NotFound(fmt.Sprintf("block %d is not final yet", h))
+		return api.NotFound(fmt.Sprintf("block %d is pruned on this node", h))
 	}
 	if err != nil {
 		return err
@@ -63,6 +65,20 @@ func (s *Server) getBlock(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(answer.size))
 	return s.writeBlock(r.Context(), w.(*answerWriter), answer)
+}
+
+// catchUpTo returns the latest final height of this node. If that is below h, the node first catches up with the
+// leader, so a result below h proves that block h was not final on any node when the call started.
+func (s *Server) catchUpTo(ctx context.Context, h block.Height) (block.Height, error) {
+	if latest := s.backend.Latest(ctx); h <= latest {
+		return latest, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.QueryTimeout)
+	defer cancel()
+	if _, err := s.backend.ConsistentState(ctx); err != nil {
+		return 0, err
+	}
+	return s.backend.Latest(ctx), nil
 }
 
 // writeHead answers HEAD without a Content-Length, where computing the length would be expensive.
@@ -107,11 +123,14 @@ func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
+	latest, err := s.catchUpTo(r.Context(), from)
+	if err != nil {
+		return err
+	}
 	if r.Method == http.MethodHead {
 		writeHead(w)
 		return nil
 	}
-	latest := s.backend.Latest(r.Context())
 	memory := requestOf(w).Hold(s.memory, smallAnswer)
 	if memory == nil {
 		return api.Overloaded(0)

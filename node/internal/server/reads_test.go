@@ -67,6 +67,47 @@ func TestBlock(t *testing.T) {
 	}
 }
 
+// pathsOf returns the requests that read a block, or the receipt of its transaction.
+func pathsOf(f block.Final) []string {
+	return []string{
+		fmt.Sprint("/v1/blocks/", f.Block.Header.Height),
+		fmt.Sprint("/v1/blocks?from=", f.Block.Header.Height),
+		fmt.Sprint("/v1/transactions/", f.Block.Txs[0].Hash()),
+	}
+}
+
+func TestLaggingNodeCatchesUp(t *testing.T) {
+	next := newBackend(2).chain[2]
+	for _, path := range pathsOf(next) {
+		b := newBackend(1)
+		b.catchUp = func() error {
+			b.grow()
+			return nil
+		}
+		a := do(t, "GET", serve(t, b, nil)+path, "")
+		if a.status != 200 || !strings.Contains(a.body, next.Block.Hash().String()) {
+			t.Errorf("%s: %d %s", path, a.status, a.body)
+		}
+	}
+}
+
+func TestNodeWithoutLeaderReportsNothingAsMissing(t *testing.T) {
+	b := newBackend(1)
+	b.catchUp = func() error { return api.NoLeader(0) }
+	base := serve(t, b, nil)
+	for _, path := range pathsOf(newBackend(2).chain[2]) {
+		wantError(t, path, do(t, "GET", base+path, ""), 503, "no_leader")
+		if a := do(t, "HEAD", base+path, ""); a.status != 503 {
+			t.Errorf("HEAD %s: status %d, want 503", path, a.status)
+		}
+	}
+	for _, path := range append(pathsOf(b.chain[1]), "/v1/blocks/latest") {
+		if a := do(t, "GET", base+path, ""); a.status != 200 {
+			t.Errorf("%s: %d %s", path, a.status, a.body)
+		}
+	}
+}
+
 func TestBlocks(t *testing.T) {
 	b := newBackend(1100)
 	base := serve(t, b, nil)

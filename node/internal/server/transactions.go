@@ -306,7 +306,7 @@ func (s *Server) getTransaction(w http.ResponseWriter, r *http.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
 	defer cancel()
-	receipt, found, err := s.backend.Receipt(ctx, hash)
+	receipt, found, err := s.findReceipt(ctx, hash)
 	if err != nil {
 		return err
 	}
@@ -315,6 +315,19 @@ func (s *Server) getTransaction(w http.ResponseWriter, r *http.Request) error {
 	}
 	s.router.writeJSON(w, http.StatusOK, receipt)
 	return nil
+}
+
+// findReceipt looks up a receipt. Before it reports one as missing, the node catches up with the leader, because the
+// transaction may be in a final block that has not arrived yet.
+func (s *Server) findReceipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error) {
+	searched := s.backend.Latest(ctx)
+	if receipt, found, err := s.backend.Receipt(ctx, hash); found || err != nil {
+		return receipt, found, err
+	}
+	if latest, err := s.catchUpTo(ctx, searched+1); err != nil || latest == searched {
+		return api.Receipt{}, false, err
+	}
+	return s.backend.Receipt(ctx, hash)
 }
 
 // parseTxHash parses the wildcard {hash} of the path.

@@ -34,6 +34,9 @@ func (b backend) Signers() block.Signers { return block.Signers{} }
 // ReadIndex implements server.Backend. Only readers of the events of an application need it.
 func (b backend) ReadIndex(context.Context) (block.Height, error) { return 0, api.NoLeader(0) }
 
+// ConsistentState implements server.Backend. The peer has no blocks to catch up with.
+func (b backend) ConsistentState(context.Context) (*chain.State, error) { return nil, api.NoLeader(0) }
+
 // ProvenAccount implements server.Backend. The peer's ledger is not a Merkle tree and has no proofs.
 func (b backend) ProvenAccount(context.Context, [32]byte, bool) (api.Account, error) {
 	return api.Account{}, &api.Error{Status: 422, Code: api.CodeRejected, Message: "this ledger has no proofs"}

@@ -100,13 +100,15 @@ async function showAccount(key) {
 
 // find searches for 64 hex digits, first as a transaction and then as an account, because every key is a valid account.
 async function find(hex) {
+  let note = 'No final transaction has this hash.';
   try {
     return await showTx(hex);
   } catch (e) {
-    if (e.status !== 404) throw e;
+    if (e.status === 503) note = 'This node cannot tell now whether a transaction has this hash.';
+    else if (e.status !== 404) throw e;
   }
   const [, ...body] = await showAccount(hex);
-  return ['Account', el('p', { class: 'aside' }, 'No final transaction has this hash. As a public key it is:'), ...body];
+  return ['Account', el('p', { class: 'aside' }, `${note} As a public key it is:`), ...body];
 }
 
 // route shows the result for the page's address.
@@ -125,7 +127,7 @@ export async function route() {
     const show = { block: showBlock, tx: showTx, account: showAccount, find, asset: showAsset, search: showMatches };
     [title, ...body] = await show[kind](decodeURIComponent(what));
   } catch (e) {
-    title = 'Nothing found';
+    title = e.status === 503 ? 'Unavailable' : 'Nothing found';
     body = [el('p', { class: 'aside' }, e.status ? e.message : 'No answer from the node.')];
   }
   if (mine !== searches) return; // a newer search has started
