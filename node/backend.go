@@ -117,6 +117,10 @@ func keyIn(a core.Admission) string {
 	return hex.EncodeToString(info.Key)
 }
 
+// CheckFork implements server.Backend. It returns nil, because a processor stops as soon as it learns of a fork
+// (PROTOCOL F4, F5).
+func (n *Node) CheckFork() error { return nil }
+
 // Leading reports whether this node leads under a lease that is valid now.
 func (n *Node) Leading() bool { return n.raft.Leading() }
 

@@ -241,20 +241,40 @@ func (r *Replica) refuseHalted() error {
 	return nil
 }
 
-// Final implements server.Backend. A halted replica serves no blocks: the cluster may have others.
-func (r *Replica) Final(ctx context.Context, h block.Height) (block.Final, error) {
+// CheckFork implements server.Backend. It returns the API's 503 if the replica has halted, or if the processors
+// contradict its chain (PROTOCOL F5). Exports do not call it, because this may be the last copy of the lost blocks.
+func (r *Replica) CheckFork() error {
 	if err := r.refuseHalted(); err != nil {
+		return err
+	}
+	if r.contradicted() {
+		return api.Unavailable(execution.ErrOtherHistory.Error())
+	}
+	return nil
+}
+
+// Final implements server.Backend. A replica on a dead fork serves no blocks.
+func (r *Replica) Final(ctx context.Context, h block.Height) (block.Final, error) {
+	if err := r.CheckFork(); err != nil {
 		return block.Final{}, err
 	}
 	return r.Backend.Final(ctx, h)
 }
 
-// Receipt implements server.Backend. A halted replica serves no receipts.
+// Receipt implements server.Backend. A replica on a dead fork serves no receipts.
 func (r *Replica) Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error) {
-	if err := r.refuseHalted(); err != nil {
+	if err := r.CheckFork(); err != nil {
 		return api.Receipt{}, false, err
 	}
 	return r.Backend.Receipt(ctx, hash)
+}
+
+// Events implements server.Backend. A replica on a dead fork serves no events.
+func (r *Replica) Events(ctx context.Context, h block.Height) (*block.Events, error) {
+	if err := r.CheckFork(); err != nil {
+		return nil, err
+	}
+	return r.Backend.Events(ctx, h)
 }
 
 // HoldsLease returns false: a replica never leads.

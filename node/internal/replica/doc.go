@@ -6,7 +6,9 @@
 //     a signed root.
 //   - A linearizable read, the default, includes everything that any node had answered as final before.
 //   - A transaction gets the answer that a processor would give. 200 is sent when the block is on this node, too.
-//   - A replica that is cut off answers /readyz and linearizable reads with 503.
+//   - A replica that is cut off responds with 503 to /readyz, to linearizable reads, and to requests for blocks and
+//     receipts that it lacks.
+//   - A replica that knows that it is on a dead fork serves no blocks, receipts or events.
 //
 // # Who owns what
 //

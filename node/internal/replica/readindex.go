@@ -78,16 +78,23 @@ func (r *Replica) askIndex(ctx context.Context) (block.Height, error) {
 	own := r.State().Height()
 	h, err := r.upstream.reads.ReadIndex(ctx)
 	r.follower.want(h)
+	if err == nil && h < own {
+		r.lost.Store(uint64(own))
+	}
 	if err == nil && (h < own || r.contradicted()) {
 		err = api.Unavailable(execution.ErrOtherHistory.Error())
 	}
 	return h, err
 }
 
-// contradicted reports whether this replica has another block in the place of a processor's newest final block
-// (PROTOCOL F5). The processor's word is not signed, so the replica only stops serving while that lasts.
+// contradicted reports whether this replica has a different block at the height of a processor's latest final block,
+// or a block that the leader lacks (PROTOCOL F5). The processors' reports are not signed, so the replica stops serving
+// only while the contradiction lasts.
 func (r *Replica) contradicted() bool {
 	v := r.upstream.view()
+	if v.Height < block.Height(r.lost.Load()) {
+		return true
+	}
 	own, err := r.base.Store.HashAt(v.Height)
 	return err == nil && v.Height > 0 && own != v.TipHash
 }

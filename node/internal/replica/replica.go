@@ -73,6 +73,7 @@ type Replica struct {
 	disk     *cluster.Health
 	watchers pubsub.Topic[*api.Cluster]
 	halted   atomic.Pointer[error] // why the replica follows the chain no further
+	lost     atomic.Uint64         // the height of a local block that was above the leader's read index, or 0
 
 	awaited      block.Height // the next block while it is missing, otherwise 0; see stuck
 	awaitedSince time.Time

@@ -38,6 +38,9 @@ type Backend interface {
 	// ConsistentState waits until this node has every block that was final on any node before the call, and returns
 	// the state after those blocks. It returns [api.NoLeader] if the node cannot catch up in time.
 	ConsistentState(ctx context.Context) (*chain.State, error)
+	// CheckFork returns the error that Final and Receipt return while this node knows that its blocks may not be on the
+	// cluster's chain, and nil otherwise.
+	CheckFork() error
 	// Account returns an account, or nonce 0 without balances if the account does not exist. PublicKey may be empty.
 	// The read is linearizable unless local is true; it returns [api.NoLeader] if that is impossible now.
 	Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error)

@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -47,6 +48,7 @@ type backend struct {
 	withdrawals []api.Withdrawal
 	ready       error
 	catchUp     func() error // called by ConsistentState
+	fork        atomic.Pointer[api.Error]
 	leading     bool
 	changes     []api.MemberRequest
 	transfer    func(context.Context, string) error
@@ -182,6 +184,13 @@ func (b *backend) ConsistentState(context.Context) (*chain.State, error) {
 		return nil, b.catchUp()
 	}
 	return nil, nil
+}
+
+func (b *backend) CheckFork() error {
+	if err := b.fork.Load(); err != nil {
+		return err
+	}
+	return nil
 }
 
 func (b *backend) Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error) {

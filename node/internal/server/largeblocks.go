@@ -89,7 +89,12 @@ type blockAnswer struct {
 // openBlock returns the JSON of a final block, or ErrNotFound.
 func (s *Server) openBlock(ctx context.Context, h block.Height) (*blockAnswer, error) {
 	e := s.large.get(h)
-	if e == nil {
+	if e != nil {
+		// The block may have been cached before the node learned of a fork.
+		if err := s.backend.CheckFork(); err != nil {
+			return nil, err
+		}
+	} else {
 		var small []byte
 		err := s.withBlock(ctx, h, func(f block.Final) (err error) {
 			if encodedSize(f.Block) > largePiece {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
@@ -65,5 +66,19 @@ func TestUnreadBlocksCostNothing(t *testing.T) {
 		if want := do(t, "GET", fmt.Sprintf("%s/v1/blocks/%d", base, i+1), "").body; got != want || len(got) < size {
 			t.Fatalf("reader %d got %d bytes, a fast one %d, after %d loads", i+1, len(got), len(want), loaded)
 		}
+	}
+}
+
+func TestCachedBlockOfDeadForkIsRefused(t *testing.T) {
+	b := newBackend(1)
+	large := block.SignTx(userKey, []byte(strings.Repeat("x", 64<<10)))
+	b.chain[1].Block = block.New(block.Header{Height: 1}, []*block.Tx{large})
+	base := serve(t, b, nil)
+	if a := do(t, "GET", base+"/v1/blocks/1", ""); a.status != http.StatusOK {
+		t.Fatalf("before the fork: %d %s", a.status, a.body)
+	}
+	b.fork.Store(api.Unavailable("dead fork"))
+	for _, path := range []string{"/v1/blocks/1", "/v1/blocks?from=1"} {
+		wantError(t, path, do(t, "GET", base+path, ""), 503, "unavailable")
 	}
 }

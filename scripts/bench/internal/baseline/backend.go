@@ -37,6 +37,9 @@ func (b backend) ReadIndex(context.Context) (block.Height, error) { return 0, ap
 // ConsistentState implements server.Backend. The peer has no blocks to catch up with.
 func (b backend) ConsistentState(context.Context) (*chain.State, error) { return nil, api.NoLeader(0) }
 
+// CheckFork implements server.Backend.
+func (b backend) CheckFork() error { return nil }
+
 // ProvenAccount implements server.Backend. The peer's ledger is not a Merkle tree and has no proofs.
 func (b backend) ProvenAccount(context.Context, [32]byte, bool) (api.Account, error) {
 	return api.Account{}, &api.Error{Status: 422, Code: api.CodeRejected, Message: "this ledger has no proofs"}
