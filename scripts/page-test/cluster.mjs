@@ -33,10 +33,10 @@ const isFree = (port) => new Promise((resolve) => {
 
 // findBasePort returns a base port for which the ports of all nodes are free. They are below the range for outgoing
 // connections.
-async function findBasePort(nodes) {
+export async function findBasePort(nodes) {
   for (let i = 0; i < 200; i++) {
     const base = 12_000 + 100 * Math.floor(Math.random() * 190);
-    const ports = Array.from({ length: nodes }, (_, n) => [0, 1, 2].map((p) => base + 10 * n + p)).flat();
+    const ports = Array.from({ length: nodes }, (_, n) => [0, 1, 2, 3].map((p) => base + 10 * n + p)).flat();
     if ((await Promise.all(ports.map(isFree))).every(Boolean)) return base;
   }
   throw new Error('no free ports');
@@ -44,27 +44,33 @@ async function findBasePort(nodes) {
 
 export class Cluster {
   constructor(binary, dir, nodes, key) {
-    Object.assign(this, { binary, dir, nodes, key });
+    Object.assign(this, { binary, dir, nodes, key, replicas: [] });
   }
 
   // create writes the files of a cluster. Each balance, AMOUNT or AMOUNT:ASSET, belongs to the account of `key`.
-  static async create(binary, size, ...balances) {
+  static create(binary, size, ...balances) {
+    return Cluster.createWithReplicas(binary, size, 0, ...balances);
+  }
+
+  static async createWithReplicas(binary, size, replicaCount, ...balances) {
     const dir = await mkdtemp(path.join(tmpdir(), 'baton-page-'));
     const keyFile = path.join(dir, 'user.json');
     await run(binary, ['key', 'new', '--out', keyFile]);
     const publicKey = JSON.parse(await readFile(keyFile, 'utf8')).public_key;
-    const base = await findBasePort(size + 1);
+    const base = await findBasePort(size + replicaCount + 1);
     await run(binary, ['init', '--nodes', String(size), '--out', path.join(dir, 'cluster'), '--base-port', String(base),
-      '--indexers', '1', '--chain-id', 'conference',
+      '--replicas', String(replicaCount), '--indexers', '1', '--chain-id', 'conference',
       ...balances.flatMap((balance) => ['--fund', `${publicKey}=${balance}`])]);
-    const nodes = Array.from({ length: size }, (_, i) => ({
-      id: `node${i + 1}`, config: path.join(dir, 'cluster', `node${i + 1}`, 'config.json'), log: path.join(dir, `node${i + 1}.log`),
-      url: `http://127.0.0.1:${base + 10 * i + 2}`, process: null,
-    }));
+    const describe = (id, position) => ({
+      id, config: path.join(dir, 'cluster', id, 'config.json'), log: path.join(dir, `${id}.log`),
+      url: `http://127.0.0.1:${base + 10 * position + 2}`, process: null,
+    });
+    const nodes = Array.from({ length: size }, (_, i) => describe(`node${i + 1}`, i));
+    const replicas = Array.from({ length: replicaCount }, (_, i) => describe(`replica${i + 1}`, size + i));
     const indexer = {
       config: path.join(dir, 'cluster', 'indexer1', 'config.json'), log: path.join(dir, 'indexer1.log'),
     };
-    return Object.assign(new Cluster(binary, dir, nodes, { file: keyFile, publicKey }), { indexer });
+    return Object.assign(new Cluster(binary, dir, nodes, { file: keyFile, publicKey }), { replicas, indexer });
   }
 
   node(id) {
@@ -169,7 +175,7 @@ export class Cluster {
   }
 
   async close() {
-    const running = [...this.nodes, this.indexer].filter((n) => n?.process);
+    const running = [...this.nodes, ...this.replicas, this.indexer].filter((n) => n?.process);
     for (const n of running) n.process.kill('SIGKILL');
     await Promise.all(running.map((n) => n.ended));
     await rm(this.dir, { recursive: true, force: true });

@@ -6,8 +6,8 @@
 # run.sh picture        writes node/docs/failover.png, and needs bin/baton
 #
 # The script installs the packages in package-lock.json and, as root on Debian, missing programs: Chromium, Node, npm,
-# sqlite3, ip and Python's cryptography. If it cannot install them, the test counts as skipped, or as failed with
-# CI=true.
+# HAProxy, nginx, sqlite3, ip and Python's cryptography. If it cannot install them, the test counts as skipped, or as
+# failed with CI=true.
 set -uo pipefail
 cd "$(dirname "$0")"
 
@@ -37,7 +37,12 @@ find_python() {
 }
 
 missing=()
-[[ "${1:-}" != clients ]] || find_python >/dev/null || missing+=(python3-cryptography)
+if [[ "${1:-}" == clients ]]; then
+	PATH=$PATH:/usr/sbin
+	find_python >/dev/null || missing+=(python3-cryptography)
+	command -v haproxy >/dev/null || missing+=(haproxy)
+	command -v nginx >/dev/null || missing+=(nginx-light)
+fi
 [[ "${1:-}" != payments ]] || command -v sqlite3 >/dev/null || missing+=(sqlite3)
 [[ "${1:-}" != payments ]] || command -v ip >/dev/null || missing+=(iproute2)
 command -v node >/dev/null || missing+=(nodejs)
