@@ -93,6 +93,9 @@ type Client struct {
 	chain   atomic.Pointer[Chain] // as reported by the nodes
 	next    atomic.Uint64         // index of the first node to use: the last one that gave a final answer
 
+	oneName  bool          // the only URL has a host name, which may have an address for each node
+	rotation atomic.Uint32 // selects the address of that name that new connections try first
+
 	latencies [kinds]hedge.Estimator
 
 	gatherers map[string]*gatherer // by the URL to which they post; never changed
@@ -113,6 +116,7 @@ func New(urls []string, opts Options) (*Client, error) {
 		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
 			return nil, fmt.Errorf("client: API address %q: must look like http://host:port", text)
 		}
+		c.oneName = len(urls) == 1 && net.ParseIP(u.Hostname()) == nil
 		c.urls = append(c.urls, strings.TrimRight(u.String(), "/"))
 	}
 	for _, base := range c.urls {
@@ -213,6 +217,18 @@ func classify(err error) outcome {
 		return unknown
 	default:
 		return final
+	}
+}
+
+// leaveAddress moves a client that has a single host name to the next address of that name, if err is the failure of a
+// node. Otherwise the client would keep using a node that accepts connections but is frozen or cut off. rotation is the
+// value at the start of the failed request, so that concurrent failures advance by only one address.
+func (c *Client) leaveAddress(rotation uint32, err error) {
+	if !c.oneName || classify(err) == final || IsCode(err, api.CodeOverloaded) || errors.Is(err, context.Canceled) {
+		return
+	}
+	if c.rotation.CompareAndSwap(rotation, rotation+1) {
+		c.Close()
 	}
 }
 

@@ -94,10 +94,12 @@ func (r *eventReader) follow(ctx context.Context) {
 		const mostDoublings = 5
 		triedAt := time.Now()
 		r.began = false
+		rotation := r.c.rotation.Load()
 		err := r.read(ctx, urls[node], r.c.opts.StreamSilence<<min(failures/len(urls), mostDoublings))
 		if r.stopped || ctx.Err() != nil {
 			return
 		}
+		r.c.leaveAddress(rotation, errStreamEnded) // err may be the cancellation of a silent stream
 		if r.began {
 			failures = 0
 			clear(refusedAt)

@@ -151,7 +151,9 @@ func (c *call[T]) start(ctx context.Context, t *target, attempt func(context.Con
 	go func() {
 		ctx, cancel := context.WithTimeout(ctx, c.client.opts.AttemptTimeout)
 		defer cancel()
+		rotation := c.client.rotation.Load()
 		value, err := attempt(ctx, c.client.urls[t.index])
+		c.client.leaveAddress(rotation, err)
 		c.results <- result[T]{t, value, err}
 	}()
 }

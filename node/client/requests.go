@@ -21,6 +21,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 const (
@@ -75,8 +76,8 @@ func (c *Client) ReadIndex(ctx context.Context) (block.Height, error) {
 	return h.Height, err
 }
 
-// Block returns the final block of height h. If the answering node has none, the error is an [*APIError] with the code
-// not_found.
+// Block returns the final block of height h. An [*APIError] with the code not_found means that the block was not final
+// when the call started, or is pruned.
 func (c *Client) Block(ctx context.Context, h block.Height) (*Block, error) {
 	return c.block(ctx, formatHeight(h))
 }
@@ -197,6 +198,9 @@ func (c *Client) request(ctx context.Context, method, url string, body []byte, h
 		GetConn: func(string) { dialed.Store(true) },
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	})
+	if n := c.rotation.Load(); n > 0 {
+		ctx = reachable.WithRotation(ctx, uint(n))
+	}
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSent, err)

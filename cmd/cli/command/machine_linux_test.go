@@ -145,6 +145,11 @@ func TestHostNamesOfDebian(t *testing.T) {
 	}
 }
 
+// A client that knows one host name for all nodes can pay while the first node is cut off, or silent.
+func TestOneNameForAllNodes(t *testing.T) {
+	clitest.MustHave(t, inNamespaces(t, "onename.sh"), "block 1", "block 2", "block 3")
+}
+
 // The status names a host name that does not resolve. With one dead name server of two, the nodes find each other, and
 // a client finds a node.
 func TestDeadNameServer(t *testing.T) {
