@@ -10,7 +10,7 @@ import { chromium } from 'playwright-core';
 import * as baton from '../../node/client/typescript/dist/index.js';
 import { Cluster, until } from './cluster.mjs';
 import { bundle, clientDir, run, shopProgram, top, typeCheck } from './market-page.mjs';
-import { checkOpenAPI } from './openapi.mjs';
+import { checkOpenAPI, checkOpenAPITools } from './openapi.mjs';
 import { Proxy } from './proxy.mjs';
 import { scenarios } from './scenarios.mjs';
 
@@ -175,6 +175,10 @@ test('OpenAPI', { timeout }, async () => {
   await tab.screenshot({ path: path.join(top, 'page-shots/api.png') });
   assert.deepEqual(errors, []);
 });
+
+test('the OpenAPI document passes a linter, and yields usable types', { timeout }, () =>
+  checkOpenAPITools(urls()[0], path.join(cluster.dir, 'openapi')),
+);
 
 test('the packed package with the generated types', { timeout }, async (t) => {
   const project = path.join(cluster.dir, 'project');

@@ -1,7 +1,10 @@
 // Checks the OpenAPI document of a node with validators: the document itself, its examples, and real answers.
 import assert from 'node:assert/strict';
+import { mkdir, writeFile } from 'node:fs/promises';
+import path from 'node:path';
 import { Validator } from '@seriousme/openapi-schema-validator';
 import Ajv from 'ajv/dist/2020.js';
+import { run, top, typeCheck } from './market-page.mjs';
 
 // closed returns a copy whose objects allow no other fields. A field that the document lacks is then an error.
 const closed = (document) =>
@@ -105,4 +108,39 @@ export async function checkOpenAPI(node, sender) {
   }
   await ask('/v1/accounts/{pubkey}', `/v1/accounts/${sender.account}?height=1`, 200);
   assert.ok(asked.has('get /v1/app/offers') && asked.has('get /v1/search'));
+}
+
+// checkOpenAPITools runs the tools that users apply to the document: a linter, and a generator of TypeScript types.
+export async function checkOpenAPITools(node, directory) {
+  await mkdir(directory);
+  const write = (name, text) => writeFile(path.join(directory, name), text);
+  const tool = (name, ...args) =>
+    run(path.join(top, 'scripts/page-test/node_modules/.bin', name), args, {
+      cwd: directory,
+      env: { ...process.env, REDOCLY_TELEMETRY: 'off', REDOCLY_SUPPRESS_UPDATE_NOTICE: 'true' },
+    });
+  await write('openapi.json', await (await fetch(`${node}/v1/openapi.json`)).text());
+
+  const { totals } = JSON.parse(await tool('redocly', 'lint', '--extends=recommended', '--format=json', 'openapi.json'));
+  assert.equal(totals.errors, 0);
+
+  await tool('openapi-typescript', 'openapi.json', '--output', 'api.ts');
+  await write('tsconfig.json', '{"compilerOptions":{"strict":true,"module":"nodenext","noEmit":true}}');
+  await write(
+    'main.ts',
+    `
+    import type { operations } from './api.js';
+    type Body<Response extends { content: { 'application/json': unknown } }> = Response['content']['application/json'];
+    type Submit = operations['submit']['responses'];
+    declare const stored: Body<operations['getReceipt']['responses'][200]>;
+    declare const result: Body<Submit[200] | Submit[202]>; // the type that a generated client returns
+
+    stored.block_hash satisfies string;
+    result.block_hash satisfies string | undefined;
+    if (Array.isArray(result)) result[0].block_hash satisfies string | undefined;
+    if ('index' in result) result.block_hash satisfies string;
+    // @ts-expect-error: a dry run, a batch and an accepted transaction have no block
+    result.block_hash satisfies string;`,
+  );
+  await typeCheck(directory);
 }

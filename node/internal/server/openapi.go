@@ -120,6 +120,7 @@ func (d *document) build(routes []route, app chain.Description, status api.Statu
 	d.addExamples()
 	return object{
 		"openapi": "3.1.0", "paths": d.paths,
+		"servers": []object{{"url": "/", "description": "The node that serves this document."}},
 		"components": object{
 			"schemas": d.set.Named, "securitySchemes": object{"token": object{"type": "http", "scheme": "bearer"}},
 		},
@@ -203,13 +204,13 @@ func (d *document) add(r route, tag string) object {
 	op := object{
 		"operationId": r.name, "summary": r.summary, "tags": []string{tag}, "parameters": params, "responses": answers,
 	}
+	security := []object{{}} // an open route, or a node without api.auth, needs no token
 	for _, scopes := range r.needs(nil) {
-		security := []object{{}} // a node without api.auth needs none
 		for _, name := range scopes.Names() {
 			security = append(security, object{"token": []string{name}})
 		}
-		op["security"] = security
 	}
+	op["security"] = security
 	if r.request != nil {
 		op["requestBody"] = object{"required": true, "content": d.content(r.request)}
 	}
@@ -230,8 +231,14 @@ func (d *document) schemaOf(body any) *schema.Schema {
 	switch body := body.(type) {
 	case *schema.Schema:
 		return body
-	case []oneOf:
+	case []submitResult:
 		return &schema.Schema{Type: "array", Items: d.schemaOf(body[0])}
+	case submitResult:
+		blockHash := d.schemaOf(block.Hash{})
+		blockHash.Description = "Present only in a receipt, that is, if the transaction is final."
+		common := &schema.Schema{} // without a type, so that a batch matches too
+		common.Add("block_hash", blockHash, false)
+		return &schema.Schema{AllOf: []*schema.Schema{d.schemaOf(oneOf(body)), common}}
 	case oneOf:
 		out := &schema.Schema{}
 		for _, one := range body {

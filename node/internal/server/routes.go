@@ -68,6 +68,10 @@ func (ro *route) needs(r *http.Request) need {
 // oneOf is a body that has one of several types.
 type oneOf []any
 
+// submitResult is a oneOf for a response to a transaction. Its schema declares block_hash as optional for all
+// alternatives, because generated TypeScript can only read the fields that every member of a union has.
+type submitResult []any
+
 // Parameters that several routes have.
 var (
 	paramConsistency = param{
@@ -91,9 +95,11 @@ func (s *Server) routes(scrape http.Handler) []route {
 			{name: "wait", value: choice("final", "accepted"), doc: "With accepted the answer promises nothing."},
 			{name: "dry_run", value: valueSwitch, doc: "Only shows what one transaction would do. It may be unsigned."},
 		},
-		request:  oneOf{api.TxRequest{}, []api.TxRequest{}},
-		answer:   oneOf{api.Receipt{}, api.DryRun{}, []oneOf{{api.Receipt{}, api.Accepted{}, api.ErrorBody{}}}},
-		accepted: api.Accepted{},
+		request: oneOf{api.TxRequest{}, []api.TxRequest{}},
+		answer: submitResult{
+			api.Receipt{}, api.DryRun{}, []submitResult{{api.Receipt{}, api.Accepted{}, api.ErrorBody{}}},
+		},
+		accepted: submitResult{api.Accepted{}},
 	}, {
 		method: get, path: "/v1/transactions/{hash}", pool: s.reads, handle: s.getTransaction,
 		name: "getReceipt", summary: "Returns the receipt of a final transaction.", answer: api.Receipt{},

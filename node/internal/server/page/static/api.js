@@ -6,6 +6,7 @@ const nameOf = (schema) => schema.$ref.split('/').pop();
 // typeOf returns the texts and links that name a schema.
 function typeOf(schema) {
   if (schema.$ref) return [el('a', { href: `#${nameOf(schema)}` }, nameOf(schema))];
+  if (schema.allOf) return typeOf(schema.allOf[0]); // the rest repeats a field for generators of clients
   if (schema.anyOf) return schema.anyOf.flatMap((one, i) => [i ? ' or ' : '', ...typeOf(one)]);
   if (schema.contentSchema) return ['string with the JSON of a ', ...typeOf(schema.contentSchema)];
   if (schema.const) return [JSON.stringify(schema.const)];
