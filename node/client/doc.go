@@ -18,6 +18,23 @@
 // Reads work in the same way, and so does [Client.DryRun], which shows what a transaction would do. The
 // client stays with any node that answers, so all of its nodes should keep the same history and index.
 //
+// # Hedging delay
+//
+// The delay before the client also uses the next node is twice the 97th percentile of the last 128 samples, limited to
+// between 40 ms and 3 s. It is 250 ms before the first response, and doubles for each further silent node. A sample is
+// the highest latency within 100 ms, ignoring bad_nonce. So that outages count for little, the delay exceeds 250 ms
+// only up to four times the highest median of seven consecutive samples.
+//
+// Single transactions, batches, reads of the state and reads of the history each have their own delay. If some of your
+// queries are much slower than the rest, give them their own Client. Otherwise they are sent to several nodes, or slow
+// down the failover of the other reads.
+//
+// A refusal that may be specific to one node, such as not_found for pruned history, no_index or bad_token, waits up to
+// 3 s for the requests that are still open.
+//
+// Hedging needs one URL for each node. If a host name has several addresses, a new connection tries the next address
+// after 250 ms, and a client with a single URL moves to the next address after a failure or a timeout.
+//
 // # Many transactions
 //
 // Concurrent calls of Submit share requests, which costs the nodes half as much. While 8 requests to a node are

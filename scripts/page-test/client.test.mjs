@@ -244,6 +244,28 @@ test('Python pays, and its first node loses the answer', { timeout }, async (t) 
   assert.deepEqual((await new baton.Client({ nodes: urls() }).account(to)).balances, { native: '5' });
 });
 
+test('Python passes a silent node, and leaves its requests open', { timeout }, async (t) => {
+  const [silent, slow] = await Promise.all(urls().slice(0, 2).map(Proxy.start));
+  t.after(() => [silent, slow].forEach((proxy) => proxy.close()));
+  // The first node responds to a payment only once the second one has received it too, and the second one never does.
+  let abandoned = 0;
+  slow.answer = async ({ body }, forward) => {
+    if (body) await until('the payment is resent', () => silent.requests.some((request) => request.body === body));
+    return forward().catch((e) => {
+      abandoned++;
+      throw e;
+    });
+  };
+  silent.answer = () => new Promise(() => {});
+  const to = (await baton.generateKey()).publicKey;
+  const program = path.join(top, 'node/client/python/pay.py');
+  const pay = (amount, ...nodes) => run(process.env.PYTHON, [program, cluster.key.file, to, amount, ...nodes]);
+  assert.match(await pay('5', slow.url, silent.url), /^final in block \d+\nthe receiver has got 5 native\n$/);
+  assert.equal(abandoned, 0);
+  await assert.rejects(pay('9'.repeat(30), slow.url, silent.url), /"rejected".*may still be executed/s);
+  assert.deepEqual((await new baton.Client({ nodes: urls() }).account(to)).balances, { native: '5' });
+});
+
 test('the time to verify a proof in Chromium', { timeout }, async (t) => {
   for (let i = 0; i < 16; i++) {
     const ids = Array.from({ length: 64 }, (_, n) => createHash('sha256').update(`${i} ${n}`).digest('hex'));

@@ -1,27 +1,52 @@
 """Pays and follows the payment, as node/docs/API.md describes it: pay.py KEYFILE RECEIVER AMOUNT URL..."""
-import hashlib, http.client, itertools, json, os, sys, time, urllib.error, urllib.request
+import collections, contextlib, hashlib, http.client, json, os, queue, secrets, sys, threading, time, urllib.parse
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 key_file, receiver, amount, *nodes = sys.argv[1:]
 headers = {"Authorization": "Bearer " + os.environ["BATON_TOKEN"]} if "BATON_TOKEN" in os.environ else {}
 
 
+def request(node, path, body, read):
+    """Sends one request. Returns the result or a final refusal, or else the seconds to wait before using this node."""
+    url = urllib.parse.urlsplit(node)
+    connect = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
+    try:
+        with contextlib.closing(connect(url.netloc, timeout=2)) as connection:  # 2 s for each address of the name
+            connection.connect()
+            connection.sock.settimeout(40)
+            connection.request("POST" if body else "GET", url.path.rstrip("/") + path, body, headers)
+            response = connection.getresponse()
+            if response.status == 200:
+                return "result", read(response)
+            if response.status < 500 and response.status not in (408, 429):
+                return "refusal", json.load(response)["error"]
+            return "retry", int(response.headers.get("Retry-After", 0))
+    except (OSError, ValueError, KeyError, StopIteration, http.client.HTTPException):
+        return "retry", 0  # the outcome is unknown
+
+
 def ask(path, body=None, read=json.load):
-    """Repeats the same request on one node after the other until the answer is final."""
-    warning = ""
-    for node in itertools.cycle(nodes):
-        try:
-            with urllib.request.urlopen(urllib.request.Request(node + path, body, headers), timeout=40) as answer:
-                return read(answer)
-        except urllib.error.HTTPError as error:
-            if error.code < 500 and error.code not in (408, 429):
-                sys.exit(error.read().decode() + warning)
-            time.sleep(int(error.headers.get("Retry-After", 0)))
-        except (OSError, ValueError, StopIteration, http.client.HTTPException):
-            pass  # the outcome is unknown
-        if body:
-            warning = "\nAn earlier attempt may still be executed, until the nonce is used."
-        time.sleep(0.1)
+    """Sends the same request to the next node after 100 ms or after a failure, and returns the first final outcome."""
+    idle, outcomes, sent = collections.deque(nodes), queue.SimpleQueue(), 0
+
+    def attempt(node):
+        kind, value = request(node, path, body, read)
+        outcomes.put((kind, value))
+        if kind == "retry":
+            time.sleep(max(value, 0.1))
+            idle.append(node)
+
+    while True:
+        if idle:  # earlier requests stay open
+            threading.Thread(target=attempt, args=[idle.popleft()], daemon=True).start()
+            sent += 1
+        with contextlib.suppress(queue.Empty):
+            kind, value = outcomes.get(timeout=0.1)
+            if kind == "result":
+                return value
+            if kind == "refusal":
+                warning = "\nAnother attempt may still be executed, until the nonce is used."
+                sys.exit(json.dumps(value) + (warning if body and sent > 1 else ""))
 
 
 def own_event(stream):
@@ -34,7 +59,7 @@ status, account = ask("/v1/status"), ask("/v1/accounts/" + key["public_key"])
 payload = json.dumps({
     "chain_id": status["chain_id"], "genesis": status["genesis"], "public_key": key["public_key"],
     "nonce": account["nonce"], "messages": [{"type": "transfer", "to": receiver, "asset": "native", "amount": amount}],
-    "salt": os.urandom(16).hex(),  # keeps this payment distinct from an equal one with the same nonce
+    "salt": secrets.token_hex(16),  # keeps this payment distinct from an equal one with the same nonce
 })
 signed = b"baton/tx/v1\n" + payload.encode()
 tx_hash = hashlib.sha256(signed).hexdigest()
