@@ -99,7 +99,8 @@ func (c *Client) block(ctx context.Context, name string) (*Block, error) {
 }
 
 // Blocks returns up to limit final blocks from height from on, in ascending order. It returns at most 1000 blocks, and
-// fewer if they are large. An empty result means that block from was not final when the call started, or is pruned.
+// fewer if they are large. An empty result means that block from was not final when the call started. If it is
+// pruned, the error is an [*APIError] with the code not_found.
 func (c *Client) Blocks(ctx context.Context, from block.Height, limit int) ([]*Block, error) {
 	path := "/v1/blocks?from=" + formatHeight(from) + "&limit=" + strconv.Itoa(limit)
 	blocks, err := getHistory[api.Blocks](ctx, c, path, blockAnswerBytes)

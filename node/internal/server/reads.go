@@ -142,6 +142,9 @@ func (s *Server) getBlocks(w http.ResponseWriter, r *http.Request) error {
 	before, open := opening, s.openBlock
 	for i := 0; i < limit && from <= latest && written < rangeBytes; i++ {
 		answer, err := open(r.Context(), from)
+		if errors.Is(err, api.ErrNotFound) && written == 0 { // an empty list would mean that the chain ends here
+			return api.NotFound(fmt.Sprintf("block %d is pruned on this node", from))
+		}
 		if errors.Is(err, api.ErrNotFound) || written > 0 && errors.Is(err, context.DeadlineExceeded) {
 			break
 		}

@@ -50,7 +50,8 @@ func NewHistory(others Others, r *Repairer) *History {
 	return &History{others: others, repairer: r, slots: make(chan struct{}, remoteSlots)}
 }
 
-// Final returns a final block. It returns ErrHistoryUnavailable if no peer gives a block that is not here.
+// Final returns a final block. For a block that is not here, it returns [blockstore.ErrPruned] if no peer has it
+// either, and ErrHistoryUnavailable if a peer that may have it does not respond.
 func (h *History) Final(ctx context.Context, height block.Height) (block.Final, error) {
 	f, err := h.repairer.Final(ctx, height)
 	if !errors.Is(err, blockstore.ErrPruned) || len(h.others.IDs()) == 0 {
@@ -63,7 +64,11 @@ func (h *History) Final(ctx context.Context, height block.Height) (block.Final, 
 		return block.Final{}, err
 	}
 	defer release()
-	if f, err = h.repairer.blocks.Block(ctx, height); err != nil {
+	f, err = h.repairer.blocks.Block(ctx, height)
+	if errors.Is(err, blockstore.ErrNotFound) {
+		return block.Final{}, blockstore.ErrPruned
+	}
+	if err != nil {
 		h.repairer.cfg.Logger.Debug().Err(err).Uint64("height", uint64(height)).Msg("ask a peer for an old block")
 		return block.Final{}, ErrHistoryUnavailable
 	}

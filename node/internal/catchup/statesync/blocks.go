@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
@@ -99,12 +100,19 @@ func readError(format string, args ...any) error {
 }
 
 // Block returns the final block of a height, which must be at least 1. It is verified as by [Client.Blocks].
+// The error also matches [blockstore.ErrNotFound] if every peer has responded that it does not have the block.
 func (c *Client) Block(ctx context.Context, h block.Height) (f block.Final, err error) {
 	var got []block.Final
+	lacks := map[string]bool{}
 	err = c.askInTurn(ctx, nil, func(ctx context.Context, s *source) (err error) {
 		got, err = c.fetchVerified(ctx, s, blockRequest{path: pathBlocks}, h, h, block.Hash{})
+		lacks[s.Name] = errors.Is(err, errNotFound)
 		return err
 	})
+	mayHaveIt := func(s *source) bool { return !lacks[s.Name] }
+	if err != nil && len(lacks) > 0 && !slices.ContainsFunc(c.currentSources(), mayHaveIt) {
+		err = fmt.Errorf("%w: %w", blockstore.ErrNotFound, err)
+	}
 	if err != nil {
 		return f, fmt.Errorf("fetch block %d: %w", h, err)
 	}
