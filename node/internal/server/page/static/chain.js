@@ -69,6 +69,11 @@ function drawSoon() {
   requestAnimationFrame(draw);
 }
 
+// forgetBlocks is called for each new connection, because a recovery may have replaced the blocks in the meantime.
+export function forgetBlocks() {
+  blocks = [];
+}
+
 // addBlock handles a block event.
 export function addBlock(b) {
   if (blocks.length > 0 && b.height <= blocks[0].height) return;

@@ -10,6 +10,7 @@ let known = ''; // leader and term of the newest cluster event
 
 const stream = new Stream({
   open() {
+    chain.forgetBlocks();
     chain.refresh();
     timeline.refresh();
   },
