@@ -88,8 +88,9 @@ func (e *TxEvents) UnmarshalJSON(text []byte) error {
 
 // BlockEvents has the events of a final block that a reader of the stream wants, in the order of execution.
 type BlockEvents struct {
-	Height block.Height `json:"height"`
-	Time   int64        `json:"time"` // Unix milliseconds
+	Height    block.Height `json:"height"`
+	BlockHash block.Hash   `json:"block_hash"`
+	Time      int64        `json:"time"` // Unix milliseconds
 	// PreviousHash is the hash of the newest earlier events, zero if there are none. With all events of the block,
 	// [BlockEvents.Hash] then gives the hash that the state has under "e/".
 	PreviousHash block.Hash `json:"previous_hash"`

@@ -32,6 +32,8 @@ const (
 	// CodeReceiptGone (410): the nonce is used, and no node has the receipts that show by which transaction. This one
 	// may have been executed: never sign its messages again with another nonce.
 	CodeReceiptGone Code = "receipt_gone"
+	// CodeChainReplaced (410): the block of a position is not on the chain, for example because a recovery lost it.
+	CodeChainReplaced Code = "chain_replaced"
 	// CodeMethodNotAllowed (405): the path does not support the method.
 	CodeMethodNotAllowed Code = "method_not_allowed"
 	// CodeSlowRequest (408): the client sent its request too slowly.

@@ -51,6 +51,8 @@ type (
 	Event = api.Event
 	// BlockEvents has the events that the application emitted in a block.
 	BlockEvents = api.BlockEvents
+	// StreamPosition identifies the last block that a subscriber has processed.
+	StreamPosition = api.StreamPosition
 	// APIError is an error answer with its status, code, message and, for bad_nonce, the expected nonce.
 	APIError = api.Error
 )

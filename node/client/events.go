@@ -5,14 +5,15 @@ import (
 	"bytes"
 	"context"
 	"crypto/ed25519"
+	"crypto/tls"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"iter"
+	"maps"
 	"net/http"
 	"net/url"
-	"strconv"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -28,15 +29,27 @@ const maxEventLine = 16 << 20
 // client continues with the next node after the last block. Other events are those of the current node, and are lost
 // during an interruption.
 //
-// The sequence yields an error, and then ends, only if each node refuses the stream or is down. It waits 3 s for those
-// that are down, and 30 s if the others have pruned the blocks.
+// A subscriber that restarts stores the position of each block that it has processed, and uses [Client.EventsAfter].
+//
+// The sequence retries through outages of any length. It yields an error, and then ends, in these cases:
+//   - A recovery or a restore has discarded blocks that the sequence has passed. The error is a [*ChainReplacedError].
+//   - Every node refuses the stream or is down. The sequence waits 3 s for the nodes that are down, or 30 s if the
+//     others have pruned the blocks, which is reported as [api.CodeNotFound].
+//   - Certificate verification fails on every node, or on most nodes while the others are down for 30 s. The error
+//     wraps a [*tls.CertificateVerificationError].
 func (c *Client) Events(ctx context.Context, from block.Height) iter.Seq2[Event, error] {
-	return c.events(ctx, from, "")
+	return c.events(ctx, streamStart{from: from}, nil)
+}
+
+// EventsAfter is like [Client.Events], but resumes after a position that [api.BlockEvent.Position] has returned.
+// Unlike a height, a position reveals whether the chain was replaced while the subscriber was not running.
+func (c *Client) EventsAfter(ctx context.Context, after StreamPosition) iter.Seq2[Event, error] {
+	return c.events(ctx, streamStart{after: &after}, nil)
 }
 
 // ClusterEvents is [Client.Events] from the next block on, and with the state of all members several times a second.
 func (c *Client) ClusterEvents(ctx context.Context) iter.Seq2[Event, error] {
-	return c.events(ctx, 0, "?cluster=1")
+	return c.events(ctx, streamStart{}, url.Values{"cluster": {"1"}})
 }
 
 // AppFilter selects events of the application: those of any of the types that concern the account. An event concerns
@@ -53,12 +66,21 @@ type AppFilter struct {
 //
 // The errors are those of [Client.Events].
 func (c *Client) AppEvents(ctx context.Context, from block.Height, f AppFilter) iter.Seq2[*BlockEvents, error] {
+	return c.appEvents(ctx, streamStart{from: from}, f)
+}
+
+// AppEventsAfter is like [Client.AppEvents], but resumes after a position that [api.BlockEvents.Position] has returned.
+func (c *Client) AppEventsAfter(ctx context.Context, after StreamPosition, f AppFilter) iter.Seq2[*BlockEvents, error] {
+	return c.appEvents(ctx, streamStart{after: &after}, f)
+}
+
+func (c *Client) appEvents(ctx context.Context, start streamStart, f AppFilter) iter.Seq2[*BlockEvents, error] {
 	query := url.Values{"app": {"1"}, "type": f.Types}
 	if len(f.Account) > 0 {
 		query.Set("account", hex.EncodeToString(f.Account))
 	}
 	return func(yield func(*BlockEvents, error) bool) {
-		for e, err := range c.events(ctx, from, "?"+query.Encode()) {
+		for e, err := range c.events(ctx, start, query) {
 			if (err != nil || e.App != nil) && !yield(e.App, err) {
 				return
 			}
@@ -66,23 +88,42 @@ func (c *Client) AppEvents(ctx context.Context, from block.Height, f AppFilter) 
 	}
 }
 
-// events reads the stream with a query, "" for the events of the cluster.
-func (c *Client) events(ctx context.Context, from block.Height, query string) iter.Seq2[Event, error] {
+// streamStart says where a stream starts: after a position, else at a height, else with the next block.
+type streamStart struct {
+	after *StreamPosition
+	from  block.Height
+}
+
+// events reads the stream with a query, nil for the events of the cluster.
+func (c *Client) events(ctx context.Context, start streamStart, query url.Values) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
-		r := &eventReader{c: c, yield: yield, query: query}
-		if from > 0 {
-			r.setPosition(from - 1)
+		r := &eventReader{c: c, yield: yield, query: query, from: start.from}
+		if start.after != nil {
+			r.passed.add(*start.after)
 		}
 		r.follow(ctx)
 	}
 }
 
-// refusalPatience returns how long a sequence waits for the nodes that are down or busy, while another one refuses it.
-func refusalPatience(refusal error) time.Duration {
-	if IsCode(refusal, api.CodeNotFound) {
-		return 30 * time.Second // the only node that has not pruned the blocks may be restarting
+// badCertificate reports whether err is a failed verification of a node's certificate.
+func badCertificate(err error) bool {
+	_, failed := errors.AsType[*tls.CertificateVerificationError](err)
+	return failed
+}
+
+// givesUp reports whether a sequence ends because a node has refused it for some time. refusing is the number of nodes
+// that refuse it now, and the others are down or busy.
+func givesUp(refusal error, waited time.Duration, refusing, nodes int) bool {
+	const restartTime = 30 * time.Second
+	switch {
+	case refusing == nodes:
+		return true
+	case badCertificate(refusal): // one expired certificate must not turn an outage of the other nodes into an error
+		return refusing > nodes/2 && waited > restartTime
+	case IsCode(refusal, api.CodeNotFound): // the only node that has not pruned the blocks may be restarting
+		return waited > restartTime
 	}
-	return 3 * time.Second
+	return waited > 3*time.Second
 }
 
 // follow reads the stream of one node after the other, until ctx or the loop ends, or the nodes refuse it.
@@ -107,13 +148,19 @@ func (r *eventReader) follow(ctx context.Context) {
 			wait.Sleep(ctx, max(r.c.backoff(0, err), api.StreamHeartbeat-time.Since(triedAt)))
 			continue
 		}
-		if classify(err) != final {
+		if IsCode(err, api.CodeChainReplaced) {
+			// One node is enough, because it has caught up with a leader. A node that is left on the old chain would
+			// accept the position for ever.
+			r.yield(Event{}, r.chainReplaced(ctx, urls[node], err))
+			return
+		}
+		if classify(err) != final && !badCertificate(err) {
 			delete(refusedAt, node)
 		} else {
 			if _, again := refusedAt[node]; !again {
 				refusedAt[node] = time.Now()
 			}
-			if len(refusedAt) == len(urls) || time.Since(refusedAt[node]) > refusalPatience(err) {
+			if givesUp(err, time.Since(refusedAt[node]), len(refusedAt), len(urls)) {
 				r.yield(Event{}, fmt.Errorf("events of %s: %w", urls[node], err))
 				return
 			}
@@ -129,16 +176,22 @@ var errStreamEnded = errors.New("the node ended the stream")
 
 // eventReader reads one sequence of events over several connections.
 type eventReader struct {
-	c             *Client
-	query         string
-	yield         func(Event, error) bool
-	stopped       bool         // the loop has ended
-	began         bool         // the node of this connection has answered with a stream
-	positionKnown bool         // last is valid; otherwise the sequence starts with the next block
-	last          block.Height // last yielded block, or the one before the first
+	c       *Client
+	query   url.Values
+	yield   func(Event, error) bool
+	stopped bool         // the loop has ended
+	began   bool         // the node of this connection has answered with a stream
+	from    block.Height // the first height, or 0 for the next block; used until there is a position
+	passed  trail
 }
 
-func (r *eventReader) setPosition(last block.Height) { r.positionKnown, r.last = true, last }
+// next returns the height of the next block, or 0 if the sequence starts with any block.
+func (r *eventReader) next() block.Height {
+	if last, ok := r.passed.last(); ok {
+		return last.Height + 1
+	}
+	return r.from
+}
 
 // watchedBody is the body of a stream whose request is cancelled by a timer. The timer runs only while the client waits
 // for the node, so neither a large event nor a slow loop of the caller counts as silence.
@@ -164,10 +217,14 @@ func (r *eventReader) read(ctx context.Context, base string, patience time.Durat
 
 	// The connection is not used again. Behind a balancer it would lead back to the node whose stream has failed.
 	header := http.Header{"Accept": {"text/event-stream"}, "Connection": {"close"}}
-	if r.positionKnown {
-		header.Set("Last-Event-ID", formatHeight(r.last))
+	query := url.Values{}
+	maps.Copy(query, r.query)
+	if last, ok := r.passed.last(); ok {
+		header.Set("Last-Event-ID", last.String())
+	} else if r.from > 0 {
+		query.Set("from", formatHeight(r.from))
 	}
-	resp, err := r.c.request(ctx, http.MethodGet, base+"/v1/events"+r.query, nil, header)
+	resp, err := r.c.request(ctx, http.MethodGet, base+"/v1/events?"+query.Encode(), nil, header)
 	if err != nil {
 		return err
 	}
@@ -222,9 +279,14 @@ func (r *eventReader) read(ctx context.Context, base string, patience time.Durat
 // dispatch yields one event of the stream.
 func (r *eventReader) dispatch(id string, typ api.EventType, data []byte) error {
 	if data == nil { // a comment or a position
-		h, err := strconv.ParseUint(id, 10, 64)
-		if err == nil && (!r.positionKnown || r.query != "" && block.Height(h) > r.last) {
-			r.setPosition(block.Height(h))
+		var p StreamPosition
+		if p.UnmarshalText([]byte(id)) != nil {
+			return nil //nolint:nilerr // a comment has no id
+		}
+		// The first position is that of the block before the start. Only a filtered stream may skip blocks.
+		_, known := r.passed.last()
+		if next := r.next(); !known && (next == 0 || p.Height+1 == next) || r.query.Has("app") && p.Height >= next {
+			r.passed.add(p)
 		}
 		return nil
 	}
@@ -235,20 +297,15 @@ func (r *eventReader) dispatch(id string, typ api.EventType, data []byte) error 
 	if err != nil {
 		return err
 	}
-	if e.Block != nil {
-		if r.positionKnown && e.Block.Height <= r.last {
-			return nil
-		}
-		if r.positionKnown && e.Block.Height != r.last+1 {
-			return fmt.Errorf("gap in the stream: block %d after block %d", e.Block.Height, r.last)
-		}
-		r.setPosition(e.Block.Height)
-	}
-	if e.App != nil {
-		if r.positionKnown && e.App.Height <= r.last {
-			return nil
-		}
-		r.setPosition(e.App.Height)
+	switch next := r.next(); {
+	case e.Block != nil && e.Block.Height < next, e.App != nil && e.App.Height < next:
+		return nil
+	case e.Block != nil && next > 0 && e.Block.Height > next:
+		return fmt.Errorf("gap in the stream: block %d after block %d", e.Block.Height, next-1)
+	case e.Block != nil:
+		r.passed.add(e.Block.Position())
+	case e.App != nil:
+		r.passed.add(e.App.Position())
 	}
 	r.stopped = !r.yield(e, nil)
 	return nil

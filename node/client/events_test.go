@@ -10,11 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
 
-// script is a node with prepared streams. It records each Last-Event-ID.
+// script is a node with prepared streams. It records the height in each Last-Event-ID, or else the query.
 type script struct {
 	mu      sync.Mutex
 	streams []string
@@ -24,7 +25,12 @@ type script struct {
 
 func (s *script) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
-	s.resumed = append(s.resumed, r.Header.Get("Last-Event-ID"))
+	start := r.URL.RawQuery
+	var after api.StreamPosition
+	if after.UnmarshalText([]byte(r.Header.Get("Last-Event-ID"))) == nil && after == positionAt(int(after.Height)) {
+		start = fmt.Sprint(after.Height)
+	}
+	s.resumed = append(s.resumed, start)
 	var text string
 	more := len(s.streams) > 0
 	hold := s.hold && len(s.streams) == 1
@@ -48,10 +54,16 @@ func (s *script) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	panic(http.ErrAbortHandler) // the connection breaks
 }
 
+func positionAt(h int) api.StreamPosition {
+	return api.StreamPosition{Height: client.Height(h), Hash: block.Hash{1, byte(h), byte(h >> 8)}}
+}
+
+func idLine(h int) string { return "id: " + positionAt(h).String() + "\n" }
+
 func blocks(heights ...int) string {
 	var sb strings.Builder
 	for _, h := range heights {
-		fmt.Fprintf(&sb, "id: %d\nevent: block\ndata: {\"height\":%d}\n\n", h, h)
+		fmt.Fprintf(&sb, "%sevent: block\ndata: {\"height\":%d,\"hash\":\"%s\"}\n\n", idLine(h), h, positionAt(h).Hash)
 	}
 	return sb.String()
 }
@@ -81,7 +93,7 @@ func collect(t *testing.T, c *client.Client, from uint64, n int) string {
 
 func TestEvents(t *testing.T) {
 	s := &script{streams: []string{
-		"id: 4\nretry: 1000\n\n" + blocks(5) +
+		idLine(4) + "retry: 1000\n\n" + blocks(5) +
 			": still here\n\nevent: leader\ndata: {\"leader\":\"node2\",\ndata: \"term\":4}\n\n" +
 			"event: newer\ndata: {}\n\n" + blocks(6) +
 			"event: leader\ndata: {\"leader\":\"cut off", // no empty line: not an event
@@ -108,7 +120,7 @@ func TestEvents(t *testing.T) {
 
 // A stream that breaks before its first event resumes at its start.
 func TestEventsResumeBeforeFirst(t *testing.T) {
-	s := &script{streams: []string{"id: 4\nretry: 1000\n\n", blocks(5)}}
+	s := &script{streams: []string{idLine(4) + "retry: 1000\n\n", blocks(5)}}
 	if got := collect(t, newClient(t, nil, newNode(t, s.ServeHTTP).url), 0, 1); got != "5" {
 		t.Errorf("got %s", got)
 	}
@@ -122,7 +134,7 @@ func TestEventsFrom(t *testing.T) {
 	if got := collect(t, newClient(t, nil, newNode(t, s.ServeHTTP).url), 1, 2); got != "1, 2" {
 		t.Errorf("got %s", got)
 	}
-	if s.resumed[0] != "0" {
+	if s.resumed[0] != "from=1" {
 		t.Errorf("resumed at %q", s.resumed)
 	}
 }
@@ -161,14 +173,14 @@ func TestEventsEnd(t *testing.T) {
 }
 
 func appEvent(height int) string {
-	return fmt.Sprintf("id: %d\nevent: app\ndata: {\"height\":%d,\"events\":[{\"type\":\"sold\",\"fields\":{}}]}\n\n",
-		height, height)
+	data := `{"height":%d,"block_hash":"%s","events":[{"type":"sold","fields":{}}]}`
+	return idLine(height) + "event: app\ndata: " + fmt.Sprintf(data, height, positionAt(height).Hash) + "\n\n"
 }
 
 // Events of the application have gaps, and are resumed behind the last block that had none.
 func TestAppEvents(t *testing.T) {
 	s := &script{streams: []string{
-		"id: 4\nretry: 1000\n\n" + appEvent(7) + ": still here\nid: 9\n\n",
+		idLine(4) + "retry: 1000\n\n" + appEvent(7) + ": still here\n" + idLine(9) + "\n",
 		appEvent(7) + appEvent(12), // a known block comes again
 	}}
 	c := newClient(t, nil, newNode(t, s.ServeHTTP).url)
@@ -181,7 +193,7 @@ func TestAppEvents(t *testing.T) {
 			break
 		}
 	}
-	if fmt.Sprint(got) != "[7 12]" || strings.Join(s.resumed, ",") != ",9" {
+	if fmt.Sprint(got) != "[7 12]" || strings.Join(s.resumed, ",") != "app=1&type=sold,9" {
 		t.Errorf("blocks %v, resumed at %v", got, s.resumed)
 	}
 }

@@ -255,7 +255,7 @@ func TestStreamOutlastsALongOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, nodes := warmClient(t)
 		dead, pruned := reply{after: silent}, reply{ms, refuse(404, api.CodeNotFound)}
-		nodes.become(dead, pruned, reply{api.StreamHeartbeat, streamOf("id: 0\n\n")})
+		nodes.become(dead, pruned, reply{api.StreamHeartbeat, streamOf(idLine(0) + "\n")})
 		back := time.Now().Add(time.Hour)
 		time.AfterFunc(time.Hour, func() { nodes.become(dead, pruned, reply{ms, streamOf(blocks(1))}) })
 		for _, err := range c.Events(t.Context(), 1) {
@@ -342,7 +342,7 @@ func TestStreamsThatEndAtOnce(t *testing.T) {
 			if r.Header.Get("Connection") != "close" {
 				t.Error("the connection would be used again")
 			}
-			streamOf("id: 0\n\n")(w, r)
+			streamOf(idLine(0)+"\n")(w, r)
 		}}
 		nodes.become(ends, ends, ends)
 		for e, err := range c.Events(within(t, time.Minute), 1) {

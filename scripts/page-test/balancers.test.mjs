@@ -109,6 +109,22 @@ for (const [route, urls] of Object.entries(routes)) {
   });
 }
 
+// Each new stream may reach the lagging replica with a position that it does not have yet.
+for (const [route, urls] of Object.entries(routes)) {
+  test(`a subscriber that restarts after each event ${route} misses nothing`, { timeout }, async (t) => {
+    const client = new baton.Client({ nodes: await urls(t), onLie: assert.ifError });
+    const sender = client.sender(key);
+    let previous = await sender.tx.transfer(transfer('ab'.repeat(32)));
+    for (const verify of [true, false, true, false]) {
+      const events = client.events({ after: `${previous.height}-${previous.block_hash}`, verify });
+      const [{ value }, receipt] = await Promise.all([events.next(), sender.tx.transfer(transfer('ab'.repeat(32)))]);
+      await events.return();
+      assert.deepEqual([value.tx, value.position], [receipt.hash, `${receipt.height}-${receipt.block_hash}`]);
+      previous = receipt;
+    }
+  });
+}
+
 test('the client leaves a replica that cannot catch up', { timeout }, async (t) => {
   const stalled = new Promise((resume) => t.after(() => resume()));
   delay = () => stalled;

@@ -127,7 +127,7 @@ export class Cluster {
 
   // recover forms a new cluster on one node, after the others have lost their data. Its terms have ten digits.
   async recover(first) {
-    await Promise.all(this.nodes.map((node) => this.kill(node)));
+    await Promise.all(this.nodes.filter((node) => node.process).map((node) => this.kill(node)));
     for (const node of this.nodes.filter((n) => n !== first)) {
       await rm(path.join(path.dirname(node.config), 'data'), { recursive: true });
       await this.start(node);

@@ -6,6 +6,8 @@ export class Proxy {
   answer = (_request, forward) => forward();
   // frame(text) returns what a stream has in place of an entry. After null the connection breaks within the entry.
   frame = (text) => text;
+  // A stream ends after this many events.
+  eventsPerStream = Infinity;
   requests = [];
 
   static async start(node) {
@@ -48,6 +50,7 @@ export class Proxy {
   async #stream(real, response, headers) {
     response.writeHead(real.status, headers).flushHeaders();
     let rest = '';
+    let events = 0;
     for await (const piece of real.body.pipeThrough(new TextDecoderStream())) {
       const frames = (rest + piece).split(/(?<=\n\n)/);
       rest = frames.at(-1).endsWith('\n\n') ? '' : frames.pop();
@@ -55,6 +58,7 @@ export class Proxy {
         const changed = frame.includes('event: app') ? this.frame(frame) : frame;
         if (changed === null) return response.write(frame.slice(0, -20), () => response.destroy());
         response.write(changed);
+        if (frame.includes('event: app') && ++events === this.eventsPerStream) return response.end();
       }
     }
     response.end(rest);

@@ -43,6 +43,7 @@ async function expectStream({ call }, options = {}, between = () => {}) {
       height: r.height,
       index: r.index,
       tx: r.hash,
+      position: `${r.height}-${r.block_hash}`,
     })),
   );
 }
@@ -376,9 +377,14 @@ export const scenarios = {
     await expectStream(c);
   },
 
+  async 'a stream with other positions'(c) {
+    c.nodes[0].frame = (text) => text.replace(/^(id: \d+)-\w+/, `$1-${bob}`);
+    await expectStream(c);
+  },
+
   async 'a stream from the past'({ nodes, call }) {
     const receipts = [await call(pay, bob), await call(pay, bob), await call(pay, bob)];
-    nodes[0].frame = (text) => (text.startsWith(`id: ${receipts[1].height}\n`) ? '' : text);
+    nodes[0].frame = (text) => (text.startsWith(`id: ${receipts[1].height}-`) ? '' : text);
     await call(follow, { from: receipts[1].height });
     const got = await until('the stream has all events', () => call((own) => own.got.length >= 2 && own.got));
     assert.deepEqual(

@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/cmd/cli/command"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
@@ -157,7 +156,7 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 				return err
 			}
 			if follow {
-				if out.Result, err = awaitClosed(cmd.Context(), &tx, receipt.Height, m.Bridge, out.ID); err != nil {
+				if out.Result, err = awaitClosed(cmd.Context(), &tx, receipt, m.Bridge, out.ID); err != nil {
 					return fmt.Errorf("withdrawal %d is still open: %w", out.ID, err)
 				}
 			}
@@ -195,9 +194,9 @@ func withdrawalOf(r client.Receipt) (uint64, error) {
 	return 0, errors.New("the receipt has no withdrawal")
 }
 
-// awaitClosed waits until a withdrawal that was opened in block from is closed. It returns paid or returned.
+// awaitClosed waits until a withdrawal that was opened with this receipt is closed. It returns paid or returned.
 func awaitClosed(
-	parent context.Context, f *command.TxFlags, from block.Height, bridge string, id uint64,
+	parent context.Context, f *command.TxFlags, opened client.Receipt, bridge string, id uint64,
 ) (string, error) {
 	ctx, c, done, err := f.API.Open(parent)
 	if err != nil {
@@ -206,7 +205,9 @@ func awaitClosed(
 	defer done()
 	results := map[string]string{ledger.EventPaid: "paid", ledger.EventReturned: "returned"}
 	filter := client.AppFilter{Types: slices.Collect(maps.Keys(results))}
-	for events, err := range c.AppEvents(ctx, from, filter) {
+	// If a recovery loses the block, another withdrawal may get the same id.
+	after := client.StreamPosition{Height: opened.Height, Hash: opened.BlockHash}
+	for events, err := range c.AppEventsAfter(ctx, after, filter) {
 		if err != nil {
 			return "", err
 		}

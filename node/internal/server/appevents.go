@@ -96,35 +96,29 @@ func senderOf(tx *block.Tx) string {
 }
 
 // appEvents returns the events of a final block that the reader wants, nil if there are none.
-func (s *Server) appEvents(ctx context.Context, h block.Height, f *eventFilter) (out *api.BlockEvents, err error) {
-	err = s.withSlot(ctx, func(ctx context.Context) error {
-		all, err := s.backend.Events(ctx, h)
-		if err != nil || all == nil {
-			return err
+func (s *Server) appEvents(ctx context.Context, b *block.Block, f *eventFilter) (out *api.BlockEvents, err error) {
+	h := b.Header.Height
+	all, err := s.backend.Events(ctx, h)
+	if err != nil || all == nil {
+		return nil, err
+	}
+	by := s.sendersOf(b)
+	for i := range all.List {
+		e := &all.List[i]
+		if int(e.Tx) >= len(b.Txs) { // another member has invented them
+			return nil, fmt.Errorf("an event of transaction %d in block %d, which has %d", e.Tx, h, len(b.Txs))
 		}
-		final, err := s.backend.Final(ctx, h)
-		if err != nil {
-			return err
+		if !f.match(e, by) {
+			continue
 		}
-		by := s.sendersOf(final.Block)
-		for i := range all.List {
-			e := &all.List[i]
-			if int(e.Tx) >= len(final.Block.Txs) { // another member has invented them
-				return fmt.Errorf("an event of transaction %d in block %d, which has %d", e.Tx, h, len(final.Block.Txs))
-			}
-			if !f.match(e, by) {
-				continue
-			}
-			if out == nil {
-				out = &api.BlockEvents{Height: h, Time: final.Block.Header.TimeMs, PreviousHash: all.Previous}
-			}
-			out.Events = append(out.Events, api.TxEvent{
-				Tx: final.Block.Txs[e.Tx].Hash(), Index: e.Tx, AppEvent: api.AppEvent{Type: e.Type, Fields: e.Fields},
-			})
+		if out == nil {
+			out = &api.BlockEvents{Height: h, BlockHash: b.Hash(), Time: b.Header.TimeMs, PreviousHash: all.Previous}
 		}
-		return nil
-	})
-	return out, err
+		out.Events = append(out.Events, api.TxEvent{
+			Tx: b.Txs[e.Tx].Hash(), Index: e.Tx, AppEvent: api.AppEvent{Type: e.Type, Fields: e.Fields},
+		})
+	}
+	return out, nil
 }
 
 // eventFrame is at least what the JSON of an event has besides its type and its fields.
@@ -132,7 +126,7 @@ const eventFrame = 160
 
 // appEventsSize returns at least the size of the JSON of e.
 func appEventsSize(e *api.BlockEvents) int {
-	size := eventFrame
+	size := 2 * eventFrame // the block's own fields include two hashes
 	for i := range e.Events {
 		size += eventFrame + len(e.Events[i].Type) + len(e.Events[i].Fields)
 	}

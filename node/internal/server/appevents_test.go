@@ -47,7 +47,7 @@ func TestAppEvents(t *testing.T) {
 		"account=" + strings.ToUpper(account): "4: sold ",
 	} {
 		r := openEvents(t, base+"/v1/events?"+query,
-			map[bool]string{true: "", false: "0"}[strings.Contains(query, "from")])
+			map[bool]string{true: "", false: idOf(b.chain[0])}[strings.Contains(query, "from")])
 		r.chunk()
 		wait(t, b.subscribed)                                           // everything stored is sent before
 		b.publish(api.Event{Leader: &api.LeaderEvent{Leader: "node2"}}) // not wanted
@@ -56,7 +56,8 @@ func TestAppEvents(t *testing.T) {
 			text := r.chunk()
 			id, data, ok := strings.Cut(text, "\nevent: app\ndata: ")
 			var e api.BlockEvents
-			if err := json.Unmarshal([]byte(data), &e); !ok || err != nil || id != fmt.Sprintf("id: %d", e.Height) {
+			if err := json.Unmarshal([]byte(data), &e); !ok || err != nil ||
+				id != "id: "+idOf(b.chain[e.Height]) || id != "id: "+e.Position().String() {
 				t.Fatalf("%s: %q %v", query, text, err)
 			}
 			got += fmt.Sprintf("%d: ", e.Height)
@@ -88,7 +89,7 @@ func TestSearchForRareEventsShowsItsPosition(t *testing.T) {
 	r := openEvents(t, base+"/v1/events?type=rare&from=1", "")
 	r.chunk()
 	for h := 1; h < 4; h++ {
-		if got, want := r.chunk(), fmt.Sprintf(": still here\nid: %d\n", h); got != want {
+		if got, want := r.chunk(), fmt.Sprintf(": still here\nid: %s\n", idOf(b.chain[h])); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -100,9 +101,9 @@ func TestAppEventsOfTheSender(t *testing.T) {
 	pub := hex.EncodeToString(userKey.Public().(ed25519.PublicKey))
 	tx := block.SignTx(userKey, []byte(`{"public_key":"`+strings.ToUpper(pub)+`"}`))
 	b.final = func(_ context.Context, h block.Height) (block.Final, error) {
-		return block.Final{Block: block.New(block.Header{Height: h}, []*block.Tx{tx})}, nil
+		return block.Final{Block: block.New(block.Header{Height: h, Parent: block.Hash{1}}, []*block.Tx{tx})}, nil
 	}
-	r := openEvents(t, serve(t, b, nil)+"/v1/events?type=empty&account="+pub, "0")
+	r := openEvents(t, serve(t, b, nil)+"/v1/events?from=2&type=empty&account="+pub, "")
 	r.chunk()
 	if got := r.chunk(); !strings.Contains(got, tx.Hash().String()) {
 		t.Errorf("got %q", got)

@@ -171,7 +171,11 @@ func TestEventsOfPrunedBlocks(t *testing.T) {
 	}
 	base := serve(t, b, nil)
 	wantError(t, "from=2", do(t, "GET", base+"/v1/events?from=2", ""), 404, "not_found")
-	r := openEvents(t, base+"/v1/events?from=5", "")
+	wantError(t, "after 2", do(t, "GET", base+"/v1/events?after="+idOf(chain[2]), ""), 404, "not_found")
+	r := openEvents(t, base+"/v1/events", idOf(chain[3])) // block 3 is pruned, but the reader does not need it
+	r.chunk()
+	r.wantBlock(chain[4])
+	r = openEvents(t, base+"/v1/events?from=5", "")
 	r.chunk()
 	r.wantBlock(chain[5])
 }

@@ -69,13 +69,14 @@
 //
 // # Events
 //
-// GET /v1/events is a stream of server-sent events. Block events have the height as their id and come without gaps. A
-// reader that reconnects to any node with Last-Event-ID (or ?from=H) gets the missed blocks first. If those blocks are
-// pruned, the answer is 404. Other events are sent once. The node disconnects a reader that falls behind. A reader of
-// ?cluster=1 also gets the state of all members several times a second.
+// GET /v1/events is a stream of server-sent events. Block events come without gaps, and their id is the block's height
+// and hash ([api.StreamPosition]). A reader that reconnects to any node with that id in Last-Event-ID or ?after gets
+// the missed blocks first. If those blocks are pruned, the response is 404. If the node does not have the reader's
+// block even after catching up, it is 410 chain_replaced. Other events are sent once. The node disconnects a reader
+// that falls behind. A reader of ?cluster=1 also gets the state of all members several times a second.
 //
 // Readers of ?app=1, ?type=T (repeatable) or ?account=KEY get the events of the application instead, and no others. An
-// event of the stream has all that the reader wants of one block, and the height as its id. An event of the application
+// event of the stream has all that the reader wants of one block, and the same id. An event of the application
 // concerns the account that signed its transaction, and each account whose key is a string in its fields. The receipt
 // of a transaction has its events, too.
 //

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -39,15 +38,12 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	last, err := s.resumeAt(r, query)
+	last, err := s.startPosition(r, query)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	if err := s.checkStored(ctx, last+1); err != nil {
-		return err
-	}
 	st := &stream{s: s, w: w, rc: http.NewResponseController(w), last: last, filter: filter}
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // proxies must not buffer events
@@ -57,7 +53,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	}
 	// An id without data is no event. It gives a reader that is disconnected before its first block the position to
 	// resume at.
-	if err := st.write(fmt.Appendf(nil, "id: %d\nretry: %d\n\n", last, reconnectMs)); err != nil {
+	if err := st.write(fmt.Appendf(nil, "%sretry: %d\n\n", idLine(last), reconnectMs)); err != nil {
 		return err
 	}
 	// The first replay has no subscription, which would overflow during a long replay. The second one sends the blocks
@@ -112,40 +108,13 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	}
 }
 
-// resumeAt returns the height of the last block that the reader has: the one in Last-Event-ID, else the one below
-// ?from, else the newest final block.
-func (s *Server) resumeAt(r *http.Request, query url.Values) (block.Height, error) {
-	if id := r.Header.Get("Last-Event-ID"); id != "" {
-		return parseHeight("Last-Event-ID", id)
-	}
-	if text := query.Get("from"); text != "" {
-		from, err := parseHeight("from", text)
-		if err == nil && from == 0 {
-			err = api.Malformed("from: block events start at 1")
-		}
-		return from - 1, err
-	}
-	return s.backend.Latest(r.Context()), nil
-}
-
-// checkStored returns a 404 if block h is pruned. Otherwise a reader would reconnect for ever.
-func (s *Server) checkStored(ctx context.Context, h block.Height) error {
-	if h > s.backend.Latest(ctx) {
-		return nil
-	}
-	err := s.withBlock(ctx, h, func(block.Final) error { return nil })
-	if errors.Is(err, api.ErrNotFound) {
-		return api.NotFound(fmt.Sprintf("this node does not keep block %d any more", h))
-	}
-	return err
-}
-
 // stream writes events to one reader. Only its handler uses it.
 type stream struct {
-	s    *Server
-	w    http.ResponseWriter
-	rc   *http.ResponseController
-	last block.Height // the newest block that the reader has
+	s  *Server
+	w  http.ResponseWriter
+	rc *http.ResponseController
+	// last is the latest block that the reader has. Its hash is zero while the reader waits for a future height.
+	last api.StreamPosition
 	buf  bytes.Buffer
 	// written is when something was sent last.
 	written time.Time
@@ -157,14 +126,22 @@ type stream struct {
 // heartbeat shows that the connection works. A reader of rare events also gets the position to resume at.
 func (st *stream) heartbeat() error {
 	if st.filter != nil {
-		return st.write(fmt.Appendf(nil, ": still here\nid: %d\n\n", st.last))
+		return st.write(fmt.Appendf(nil, ": still here\n%s\n", idLine(st.last)))
 	}
 	return st.write([]byte(": still here\n\n"))
 }
 
+// idLine returns the line that gives the reader a position, or "" if the block's hash is not known yet.
+func idLine(p api.StreamPosition) string {
+	if p.Hash.IsZero() {
+		return ""
+	}
+	return "id: " + p.String() + "\n"
+}
+
 // replay sends the blocks above st.last, up to and including height to.
 func (st *stream) replay(ctx context.Context, to block.Height) error {
-	for st.last < to {
+	for st.last.Height < to {
 		select {
 		case <-st.s.closing:
 			return errStreamEnd
@@ -172,37 +149,44 @@ func (st *stream) replay(ctx context.Context, to block.Height) error {
 			return ctx.Err()
 		default:
 		}
-		e, err := st.eventOf(ctx, st.last+1)
-		if err != nil {
-			return fmt.Errorf("event of block %d: %w", st.last+1, err)
-		}
-		if e.Data() == nil { // nothing that the reader wants
-			st.last++
-			if time.Since(st.written) >= st.s.cfg.Heartbeat { // otherwise the reader may give up, and would begin again
-				if err := st.heartbeat(); err != nil {
-					return err
-				}
+		// The block is read even if it has no events. That provides the position, and fails if it has been pruned.
+		var b *api.BlockEvent
+		var app *api.BlockEvents
+		if err := st.s.withSlot(ctx, func(ctx context.Context) error {
+			f, err := st.s.backend.Final(ctx, st.last.Height+1)
+			if err != nil {
+				return err
 			}
-			continue
+			if b = api.NewBlockEvent(f.Block); st.filter != nil {
+				app, err = st.s.appEvents(ctx, f.Block, st.filter)
+			}
+			return err
+		}); err != nil {
+			return fmt.Errorf("event of block %d: %w", st.last.Height+1, err)
 		}
-		if err := st.send(e); err != nil {
+		if err := st.advance(b, app); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// eventOf returns the event of a final block, without any field if the reader wants nothing of the block.
-func (st *stream) eventOf(ctx context.Context, h block.Height) (e api.Event, err error) {
-	if st.filter != nil {
-		e.App, err = st.s.appEvents(ctx, h, st.filter)
-		return e, err
+// advance moves the reader to the next block. app contains the block's events that pass the filter, or is nil.
+func (st *stream) advance(b *api.BlockEvent, app *api.BlockEvents) error {
+	if !st.last.Hash.IsZero() && b.ParentHash != st.last.Hash {
+		// This node has installed a snapshot of a different chain. The reader gets the error when it reconnects.
+		return errStreamEnd
 	}
-	err = st.s.withBlock(ctx, h, func(f block.Final) error {
-		e.Block = api.NewBlockEvent(f.Block)
-		return nil
-	})
-	return e, err
+	st.last = b.Position()
+	switch {
+	case st.filter == nil:
+		return st.send(api.Event{Block: b})
+	case app != nil:
+		return st.send(api.Event{App: app})
+	case time.Since(st.written) >= st.s.cfg.Heartbeat: // otherwise the reader may give up, and would begin again
+		return st.heartbeat()
+	}
+	return nil
 }
 
 // sendLive sends an event of the subscription. It skips a block that the reader has, and sends missing blocks first.
@@ -214,13 +198,13 @@ func (st *stream) sendLive(ctx context.Context, e api.Event) error {
 		return st.replay(ctx, e.Block.Height)
 	case e.Block == nil:
 		return st.send(e)
-	case e.Block.Height <= st.last:
+	case e.Block.Height <= st.last.Height:
 		return nil
 	}
 	if err := st.replay(ctx, e.Block.Height-1); err != nil {
 		return err
 	}
-	return st.send(e)
+	return st.advance(e.Block, nil)
 }
 
 // send writes one event. The memory for a large one counts for the client until the client has read it. If there is no
@@ -238,9 +222,8 @@ func (st *stream) send(e api.Event) error {
 			st.buf.Grow(size)
 		}
 	}
-	height := heightOf(e)
-	if height > 0 {
-		fmt.Fprintf(&st.buf, "id: %d\n", height)
+	if e.Block != nil || e.App != nil {
+		st.buf.WriteString(idLine(st.last))
 	}
 	fmt.Fprintf(&st.buf, "event: %s\ndata: ", e.Type())
 	enc := json.NewEncoder(&st.buf) // ends the line
@@ -249,22 +232,7 @@ func (st *stream) send(e api.Event) error {
 		return fmt.Errorf("event %s: %w", e.Type(), err)
 	}
 	st.buf.WriteByte('\n')
-	if err := st.write(st.buf.Bytes()); err != nil {
-		return err
-	}
-	st.last = max(st.last, height)
-	return nil
-}
-
-// heightOf returns the height of the block that an event is about, 0 for other events.
-func heightOf(e api.Event) block.Height {
-	switch {
-	case e.Block != nil:
-		return e.Block.Height
-	case e.App != nil:
-		return e.App.Height
-	}
-	return 0
+	return st.write(st.buf.Bytes())
 }
 
 // write sends p without buffering. It fails if the reader does not read in time.

@@ -70,11 +70,13 @@ func (r *eventReader) wantBlock(f block.Final) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	want := fmt.Sprintf("id: %d\nevent: block\ndata: %s\n", f.Block.Header.Height, data)
+	want := fmt.Sprintf("id: %s\nevent: block\ndata: %s\n", idOf(f), data)
 	if got := r.chunk(); got != want {
 		r.t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func idOf(f block.Final) string { return fmt.Sprintf("%d-%s", f.Block.Header.Height, f.Block.Hash()) }
 
 func blockEvent(f block.Final) api.Event { return api.Event{Block: api.NewBlockEvent(f.Block)} }
 
@@ -82,7 +84,7 @@ func TestEvents(t *testing.T) {
 	b := newBackend(3)
 	base := serve(t, b, nil)
 	r := openEvents(t, base+"/v1/events", "")
-	if got := r.chunk(); got != "id: 3\nretry: 1000\n" {
+	if got := r.chunk(); got != "id: "+idOf(b.chain[3])+"\nretry: 1000\n" {
 		t.Errorf("begins with %q", got)
 	}
 	wait(t, b.subscribed)
@@ -123,22 +125,24 @@ func TestEvents(t *testing.T) {
 func TestEventsResume(t *testing.T) {
 	b := newBackend(6)
 	base := serve(t, b, nil)
-	r := openEvents(t, base+"/v1/events", "4")
+	r := openEvents(t, base+"/v1/events?from=1", idOf(b.chain[4])) // as an EventSource reconnects
 	wait(t, b.subscribed)
 	r.chunk()
 	r.wantBlock(b.chain[5])
 	r.wantBlock(b.chain[6])
 	r = openEvents(t, base+"/v1/events?from=1", "")
 	wait(t, b.subscribed)
-	if got := r.chunk(); !strings.HasPrefix(got, "id: 0\n") {
+	if got := r.chunk(); !strings.HasPrefix(got, "id: "+idOf(b.chain[0])+"\n") {
 		t.Errorf("begins with %q", got)
 	}
 	for h := 1; h <= 6; h++ {
 		r.wantBlock(b.chain[h])
 	}
-	// A reader that comes from a node with more blocks receives no block twice.
-	r = openEvents(t, base+"/v1/events", "8")
-	r.chunk()
+	// A reader that starts at a future height has no position yet, and receives no earlier block.
+	r = openEvents(t, base+"/v1/events?from=9", "")
+	if got := r.chunk(); got != "retry: 1000\n" {
+		t.Errorf("begins with %q", got)
+	}
 	wait(t, b.subscribed)
 	var grown []block.Final
 	for range 3 {
@@ -151,8 +155,78 @@ func TestEventsResume(t *testing.T) {
 		third.events <- blockEvent(f)
 	}
 	r.wantBlock(b.chain[9])
-	for _, bad := range []string{"from=x", "from=0", "from=-1"} {
+	for _, bad := range []string{
+		"from=x", "from=0", "from=-1", "after=4", "after=4-ab", "after=99-" + block.Hash{}.String(),
+		"from=5&after=" + idOf(b.chain[4]),
+	} {
 		wantError(t, bad, do(t, "GET", base+"/v1/events?"+bad, ""), 400, "malformed")
+	}
+}
+
+func TestEventsCheckThePosition(t *testing.T) {
+	const tip = 6
+	longer := newBackend(tip + 2).chain
+	lost := func(h int) string { return fmt.Sprintf("%d-%s", h, block.Hash{1}) }
+	for name, test := range map[string]struct {
+		after    string
+		noLeader bool
+		status   int
+		code     api.Code
+	}{
+		"a replaced block":                  {lost(4), false, 410, api.CodeChainReplaced},
+		"a replaced tip":                    {lost(tip), false, 410, api.CodeChainReplaced},
+		"a lost block above the tip":        {lost(20), false, 410, api.CodeChainReplaced},
+		"another genesis":                   {lost(0), false, 410, api.CodeChainReplaced},
+		"this node may be on the old chain": {lost(4), true, 503, api.CodeNoLeader},
+		"this node may be behind":           {idOf(longer[tip+2]), true, 503, api.CodeNoLeader},
+		"this node catches up":              {after: idOf(longer[tip+2]), status: 200},
+		"a known block requires no leader":  {after: idOf(longer[4]), noLeader: true, status: 200},
+	} {
+		b := newBackend(tip)
+		b.catchUp = func() error {
+			if test.noLeader {
+				return api.NoLeader(0)
+			}
+			b.grow()
+			b.grow()
+			return nil
+		}
+		url := serve(t, b, nil) + "/v1/events?after=" + test.after
+		if test.status != 200 {
+			wantError(t, name, do(t, "GET", url, ""), test.status, test.code)
+		} else if got := openEvents(t, url, "").chunk(); got != "id: "+test.after+"\nretry: 1000\n" {
+			t.Errorf("%s: begins with %q", name, got)
+		}
+	}
+}
+
+// The status page must still get its stream from a node that refuses to serve blocks.
+func TestClusterEventsNeedNoBlock(t *testing.T) {
+	b := newBackend(3)
+	b.final = func(context.Context, block.Height) (block.Final, error) {
+		return block.Final{}, api.Unavailable("halted")
+	}
+	r := openEvents(t, serve(t, b, nil)+"/v1/events?cluster=1", "")
+	if got := r.chunk(); !strings.Contains(got, idOf(b.chain[3])) {
+		t.Errorf("begins with %q", got)
+	}
+}
+
+// A node can install a snapshot of a different chain while a stream is open.
+func TestEventsEndAtABlockOfAnotherChain(t *testing.T) {
+	for _, query := range []string{"", "?type=rare"} {
+		b := newBackend(3)
+		r := openEvents(t, serve(t, b, func(c *server.Config) { c.Heartbeat = time.Hour })+"/v1/events"+query, "")
+		r.chunk()
+		wait(t, b.subscribed)
+		other := block.Final{Block: block.New(block.Header{Height: 4, Parent: block.Hash{1}}, nil)}
+		b.mu.Lock()
+		b.chain = append(b.chain, other)
+		b.mu.Unlock()
+		b.publish(blockEvent(other))
+		if rest, err := io.ReadAll(r.r); err != nil || len(rest) > 0 {
+			t.Errorf("%q: %q %v", query, rest, err)
+		}
 	}
 }
 

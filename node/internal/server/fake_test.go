@@ -103,6 +103,7 @@ func (b *backend) grow() block.Final {
 		f.Signature = block.Sign(processorKey, f.Block.Hash())
 	}
 	b.chain = append(b.chain, f)
+	b.status.Height, b.status.TipHash = h.Height, f.Block.Hash()
 	return f
 }
 

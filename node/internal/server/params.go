@@ -30,6 +30,8 @@ var (
 	valueSwitch  = valueSchema{"type": "boolean"}
 	valueHex32   = matching("^[0-9a-fA-F]{64}$")
 	valueAccount = matching("^([0-9a-fA-F]{64}|0x[0-9a-fA-F]{40})$")
+
+	valueStreamPosition = matching("^[0-9]+-[0-9a-fA-F]{64}$")
 )
 
 func choice(values ...string) valueSchema { return valueSchema{"type": "string", "enum": values} }

@@ -145,9 +145,10 @@ func (s *Server) routes(scrape http.Handler) []route {
 		moreParams: true,
 	}, {
 		method: get, path: pathEvents, pool: s.streams, handle: s.getEvents, media: eventStream,
-		name: "getEvents", summary: "Streams events. Last-Event-ID or from resumes the stream on any node.",
+		name: "getEvents", summary: "Streams events. Last-Event-ID or after resumes the stream on any node.",
 		params: []param{
 			{name: "from", value: valueNumber, doc: "The first height. The default is the next block."},
+			{name: "after", value: valueStreamPosition, doc: "Resumes after the event with this id, HEIGHT-HASH."},
 			{name: "cluster", value: valueSwitch, doc: "Adds the state of all members, several times a second."},
 			{name: "app", value: valueSwitch, doc: "Selects the events of transactions instead of the node's."},
 			{name: "type", value: valueText, repeated: true, doc: "Like app, but only events of these types."},

@@ -95,9 +95,10 @@ export class Client<A extends Application = Untyped> {
   }
 
   /**
-   * Yields events in their order, once and without gaps, whatever nodes fail or lie. It throws only if the nodes refuse
-   * the request, for example for pruned blocks. Events wait in memory until a proof covers them, so a start far in the
-   * past should select few.
+   * Yields events in their order, once and without gaps, whatever nodes fail or lie. It throws a ChainReplacedError if
+   * a recovery has discarded blocks that it has passed, an ApiError if the nodes refuse the request, for example for
+   * pruned blocks, and the error of `fetch` if their certificates are invalid. Events wait in memory until a proof
+   * covers them, so a start far in the past should select few.
    */
   events<T extends keyof A['events'] & string>(
     options: EventOptions<T> = {},

@@ -2,17 +2,23 @@
 // newest hash. So one proof of the state verifies all events that came since the last one, and that none is missing.
 import { accountOf } from './accounts.js';
 import { zeroHash } from './bytes.js';
-import { check, hasCode, outcomeOf, UnavailableError, verifying } from './errors.js';
-import { type Frame, child, pause, within } from './http.js';
+import { check, hasCode, outcomeOf, UnavailableError, VerificationError, verifying } from './errors.js';
+import { type Frame, badCertificate, child, pause, within } from './http.js';
 import { parseKeepingSource, sourceOf } from './json.js';
 import { type Nodes, backoffMs } from './nodes.js';
+import { ChainReplacedError, Trail, heightOf, isPosition } from './position.js';
 import { type BlockEvents, eventsHash } from './proofs.js';
 import type { EventPlace } from './types.js';
-import type { Verifier } from './verifier.js';
+import type { NewestEvents, Verifier } from './verifier.js';
 
 export interface EventOptions<T = string> {
   /** The first height. The default is the block after the newest one when the loop begins. */
   from?: number;
+  /**
+   * Resumes after the `position` of an event, instead of `from`. Unlike a height, a position reveals whether the chain
+   * was replaced while the subscriber was not running.
+   */
+  after?: string;
   /** Only events of these types. */
   types?: T[];
   /** Only events that have this account in their fields. */
@@ -30,10 +36,15 @@ export interface EventOptions<T = string> {
 
 type Event = EventPlace & { type: string; fields: object };
 
-/** A height, and the hash of the newest events up to it. */
-type Position = { height: number; hash: string };
+/**
+ * A height, the hash of the newest events up to it, and the stream position of its block. `id` is missing at the start
+ * of a stream `from` a height.
+ */
+type Cursor = { height: number; hash: string; id?: string };
 /** The events of one block that the reader wants. */
-type Selection = { position: Position; events: BlockEvents['events'] };
+type Selection = { cursor: Cursor; events: BlockEvents['events'] };
+/** What one node has sent so far on the way to a proof. Nothing in `last` and `selected` is verified yet. */
+type Download = { goal: NewestEvents; last: Cursor; selected: Selection[] };
 
 /** A browser has six connections to a node, and the stream takes one. */
 const blocksAtOnce = 4;
@@ -43,28 +54,48 @@ const deadStreamMs = 1200;
 const catchUpMs = 1000;
 /**
  * How long a stream waits for the nodes that are down or busy, while others refuse it. The only node that has not
- * pruned the blocks may be restarting.
+ * pruned the blocks, or that has a valid certificate, may be restarting.
  */
-const refusalPatienceMs = (refusal: unknown) => (hasCode(refusal, 'not_found') ? 30_000 : 3000);
+const refusalPatienceMs = (refusal: unknown) =>
+  hasCode(refusal, 'not_found') || badCertificate(refusal) ? 30_000 : 3000;
 /** A connection that has lasted this long was of use, also if the chain had no events. */
 const usefulMs = 3000;
 /** Bounds the requests for one proof or one block. The stream tries again after it. */
 const stepMs = 60_000;
 
-/** Yields the events of each block that has any. */
-async function* blocksOf(node: string, frames: AsyncGenerator<Frame, never>): AsyncGenerator<BlockEvents, void> {
-  for await (const { event, data } of frames) {
-    if (event === 'app') yield await verifying(node, () => parseKeepingSource(data!));
+/** Yields the events of each block that has any, with the position that the node claims for the block. */
+async function* blocksOf(
+  node: string,
+  frames: AsyncGenerator<Frame, never>,
+): AsyncGenerator<BlockEvents & { id: string }, void> {
+  for await (const { id, event, data } of frames) {
+    if (event !== 'app') continue;
+    yield await verifying(node, () => {
+      check(isPosition(id), 'its events have no position');
+      return Object.assign(parseKeepingSource(data!), { id });
+    });
   }
 }
 
-const allEvents = (node: string, from: number) => `${node}/v1/events?app=1&from=${from}`;
+const eventsAfter = (node: string, { height, id }: Omit<Cursor, 'hash'>) =>
+  `${node}/v1/events?app=1&${id ? `after=${id}` : `from=${height + 1}`}`;
+
+const cursorAt = ({ at, atHash, hash }: NewestEvents): Cursor => ({ height: at, hash, id: `${at}-${atHash}` });
+
+/** Marks the last event of a block as the place where the stream can be resumed. */
+const withPosition = (events: Event[], position: string): Event[] =>
+  events.map((event, i) => (i === events.length - 1 ? { ...event, position } : event));
 
 /** One sequence of events, over many connections. */
 export class EventStream {
   #account: string | undefined; // of the options, as events have it
-  /** The events up to here were yielded. */
-  #position: Position | undefined;
+  /** The events up to here were yielded. A verifying stream has verified its `id`, so a liar cannot plant one. */
+  #cursor: Cursor | undefined;
+  readonly #trail = new Trail();
+  /** Downloads outlive their connections. Each node has its own, so that a liar spoils no other node's progress. */
+  readonly #downloads = new Map<string, Download>();
+  /** The nodes that have reported that the cursor is not on their chain. */
+  readonly #replacedOn = new Set<string>();
   /** Connections that have failed since the last progress. */
   #failures = 0;
   /** How often a node has been too slow since then. Each time the next one gets more time. */
@@ -79,8 +110,9 @@ export class EventStream {
   ) {}
 
   async *run(): AsyncGenerator<Event, void> {
-    const { signal: parent, from = 0, verify = true, account } = this.options;
+    const { signal: parent, from = 0, after, verify = true, account } = this.options;
     check(Number.isSafeInteger(from) && from >= 0, 'from is no height');
+    check(after === undefined || (isPosition(after) && !from), 'after must be the position of an event, without from');
     this.#account = account === undefined ? undefined : accountOf(account);
     const urls = this.nodes.order;
     const refusedAt = new Map<string, number>(); // by node, since when it has refused each attempt
@@ -90,7 +122,8 @@ export class EventStream {
       const triedAt = performance.now();
       let failure: unknown;
       try {
-        this.#position ??= await within(signal, stepMs, (signal) => this.#start(signal));
+        this.#cursor ??= await within(signal, stepMs, (signal) => this.#start(node, signal));
+        if (this.#cursor.id) this.#trail.add(this.#cursor.id);
         for await (const event of verify ? this.#verified(node, signal) : this.#believed(node, signal)) {
           if (parent?.aborted) return;
           yield event;
@@ -101,8 +134,17 @@ export class EventStream {
       } finally {
         end();
       }
+      const replaced = hasCode(failure, 'chain_replaced');
+      if (replaced) {
+        // These reports add up even if other nodes accept the position, as a node that is left on the old chain does.
+        if (this.#replacedOn.add(node).size >= (verify ? this.nodes.witnesses : 1)) {
+          const lostFrom = await this.#trail.lostFrom(this.nodes, [...this.#replacedOn], parent);
+          if (parent?.aborted) return;
+          throw new ChainReplacedError(this.#cursor?.id ?? after!, lostFrom, failure);
+        }
+      }
       const now = performance.now();
-      const isRefusal = outcomeOf(failure) === 'final';
+      const isRefusal = (outcomeOf(failure) === 'final' && !replaced) || badCertificate(failure);
       // #silent is 0 if this connection has begun a stream. The earlier refusals then no longer count.
       const streamHasBroken = this.#silent === 0 && !isRefusal;
       if (streamHasBroken && now - triedAt > usefulMs) this.#failures = 0;
@@ -110,7 +152,9 @@ export class EventStream {
       if (isRefusal) {
         if (!refusedAt.has(node)) refusedAt.set(node, now);
         // At first all nodes must refuse. Later as many as must agree on any answer, so one liar cannot end the stream.
-        const needed = now - refusedAt.get(node)! > refusalPatienceMs(failure) ? this.nodes.witnesses : urls.length;
+        // One expired certificate must not turn an outage of the other nodes into an error, so that takes a majority.
+        const enough = badCertificate(failure) ? Math.floor(urls.length / 2) + 1 : this.nodes.witnesses;
+        const needed = now - refusedAt.get(node)! > refusalPatienceMs(failure) ? enough : urls.length;
         if (refusedAt.size >= needed) throw failure;
       } else {
         refusedAt.delete(node);
@@ -119,18 +163,29 @@ export class EventStream {
     }
   }
 
-  /** Returns the position before the first event. Without its hash a node could omit the first events. */
-  async #start(signal: AbortSignal): Promise<Position> {
-    const { from, verify = true } = this.options;
-    if (from !== undefined && (from <= 1 || !verify)) return { height: Math.max(from - 1, 0), hash: zeroHash };
+  /** Returns the cursor before the first event. */
+  async #start(node: string, signal: AbortSignal): Promise<Cursor> {
+    const { from, after, verify = true } = this.options;
+    const height = after ? heightOf(after) : from === undefined ? undefined : Math.max(from - 1, 0);
+    if (height !== undefined && (!verify || (height === 0 && !after))) return { height, hash: zeroHash, id: after };
+    // The verifier retries for a long time and hides which node failed, so test this node's certificate separately.
+    const certificateFailure = new Promise<never>((_, reject) => {
+      this.nodes.request(`${node}/healthz`, signal).catch((e) => badCertificate(e) && reject(e));
+    });
+    return Promise.race([this.#provenStart(height, after, signal), certificateFailure]);
+  }
+
+  /** Finds the hash of the events up to a height, or the newest. Without it a node could omit the next events. */
+  async #provenStart(height: number | undefined, id: string | undefined, signal: AbortSignal): Promise<Cursor> {
     const newest = await this.verifier.newestEvents(signal);
-    if (from === undefined || from > newest.height)
-      return { height: Math.min(newest.at, (from ?? Infinity) - 1), hash: newest.hash };
+    if (height === undefined || (!id && height >= newest.height)) return cursorAt(newest);
     const [hash] = await this.nodes.agree<string>(
       {
         ask: async (node, signal) => {
-          const frames = this.nodes.frames(allEvents(node, from), signal, () => Infinity); // agree asks other nodes
-          return (await blocksOf(node, frames).next()).value!.previous_hash;
+          const frames = this.nodes.frames(eventsAfter(node, { height, id }), signal, () => Infinity); // agree hedges
+          if (height < newest.height) return (await blocksOf(node, frames).next()).value!.previous_hash;
+          await frames.next(); // the node accepts the position
+          return newest.hash;
         },
         history: true,
         key: JSON.stringify,
@@ -138,7 +193,7 @@ export class EventStream {
       },
       signal,
     );
-    return { height: from - 1, hash };
+    return { height, hash, id };
   }
 
   /**
@@ -168,77 +223,110 @@ export class EventStream {
   }
 
   async *#verified(node: string, signal: AbortSignal): AsyncGenerator<Event> {
-    const blocks = blocksOf(node, this.#frames(allEvents(node, this.#position!.height + 1), signal));
+    const resumed = this.#downloads.get(node);
+    try {
+      yield* this.#download(node, resumed?.last ?? this.#cursor!, signal);
+    } catch (e) {
+      const refused = outcomeOf(e) === 'final';
+      if (refused || e instanceof VerificationError) this.#downloads.delete(node);
+      if (resumed && hasCode(e, 'chain_replaced')) {
+        // That concerns an unverified position. The next connection to this node checks the cursor.
+        throw new UnavailableError(`${node} has lost the events that it sent earlier`, { cause: e });
+      }
+      // No node can check a start without a position, and a recovery may have replaced the events before it.
+      if (e instanceof VerificationError && !this.#cursor!.id) this.#cursor = undefined;
+      throw e;
+    }
+  }
+
+  /** Reads the events of one connection up to the newest proof, yields them, and repeats that. */
+  async *#download(node: string, start: Cursor, signal: AbortSignal): AsyncGenerator<Event> {
+    const blocks = blocksOf(node, this.#frames(eventsAfter(node, start), signal));
     const readAhead = () => {
       const read = blocks.next();
       read.catch(() => {}); // it is awaited later, or never
       return read;
     };
     for (let next = readAhead(); !signal.aborted;) {
-      const announced = await pause(signal, this.options.silenceMs ?? 10_000, next);
-      if (announced) await next;
-      const newest = await within(signal, stepMs, (signal) => this.verifier.newestEvents(signal));
-      let last = this.#position!;
-      const selected: Selection[] = [];
-      await verifying(node, () =>
-        check(!announced || newest.height > last.height, 'it sends events that the chain does not have'),
-      );
-      while (last.height < newest.height) {
+      let download = this.#downloads.get(node);
+      if (!download) {
+        const announced = await pause(signal, this.options.silenceMs ?? 10_000, next);
+        if (announced) await next;
+        const goal = await within(signal, stepMs, (signal) => this.verifier.newestEvents(signal));
+        const last = this.#cursor!;
+        if (goal.height <= last.height) {
+          // Usually the next connection ends with chain_replaced.
+          if (goal.hash !== last.hash) throw new UnavailableError('the proof contradicts the earlier events');
+          await verifying(node, () => check(!announced, 'it sends events that the chain does not have'));
+        }
+        download = { goal, last, selected: [] };
+        if (goal.height > last.height) this.#downloads.set(node, download);
+      }
+      const { goal, selected } = download;
+      while (download.last.height < goal.height) {
         if (!(await pause(signal, catchUpMs * 2 ** this.#timeouts, next))) {
           this.#timeouts++;
           throw new UnavailableError(`${node} does not send the newest events`);
         }
         const block = (await next).value!;
         next = readAhead();
-        await verifying(node, () => {
+        const { last } = download;
+        download.last = await verifying(node, () => {
           check(
             block.height > last.height && block.previous_hash === last.hash,
             'its events do not continue the earlier ones',
           );
-          last = { height: block.height, hash: eventsHash(block) };
-          check(last.height < newest.height || last.hash === newest.hash, 'its events are not those of the chain');
+          const cursor = { height: block.height, hash: eventsHash(block), id: block.id };
+          check(cursor.height < goal.height || cursor.hash === goal.hash, 'its events are not those of the chain');
           const events = this.#select(block);
-          if (events.length > 0) selected.push({ position: last, events });
+          if (events.length > 0) selected.push({ cursor, events });
+          return cursor;
         });
+        this.#failures = 0;
       }
+      this.#downloads.clear();
       yield* this.#withPlaces(selected, signal);
-      this.#advance(last);
+      if (goal.at >= this.#cursor!.height) this.#advance(cursorAt(goal));
     }
   }
 
   /** Yields proven events. Their hash covers neither the time nor the hashes of the transactions, but blocks do. */
   async *#withPlaces(selected: Selection[], signal: AbortSignal): AsyncGenerator<Event> {
-    const read = ({ position }: Selection) =>
-      within(signal, stepMs, (signal) => this.verifier.block(position.height, signal));
+    const read = ({ cursor }: Selection) =>
+      within(signal, stepMs, (signal) => this.verifier.block(cursor.height, signal));
     for (let first = 0; first < selected.length; first += blocksAtOnce) {
       const some = selected.slice(first, first + blocksAtOnce);
-      for (const [i, { height, time, transactions }] of (await Promise.all(some.map(read))).entries()) {
-        for (const { index, type, fields } of some[i].events)
-          yield { type, fields, height, time, index, tx: transactions[index].hash };
-        this.#advance(some[i].position);
+      for (const [i, { height, hash, time, transactions }] of (await Promise.all(some.map(read))).entries()) {
+        const id = `${height}-${hash}`;
+        const { cursor, events } = some[i];
+        if (id !== cursor.id) throw new UnavailableError(`the events of block ${height} came from a different block`);
+        const place = (index: number) => ({ height, time, index, tx: transactions[index].hash });
+        const placed = events.map(({ index, type, fields }) => ({ type, fields, ...place(index) }));
+        yield* withPosition(placed, id);
+        this.#advance(cursor);
       }
     }
   }
 
   async *#believed(node: string, signal: AbortSignal): AsyncGenerator<Event> {
     const { types = [], account } = this.options;
-    const query = new URLSearchParams([
-      ['app', '1'],
-      ['from', `${this.#position!.height + 1}`],
-      ...types.map((t) => ['type', t]),
-    ]);
-    if (account) query.set('account', account);
-    for await (const { id, event, data } of this.#frames(`${node}/v1/events?${query}`, signal)) {
-      const height = Number(id);
-      if (!(height > this.#position!.height)) continue;
+    const filter = new URLSearchParams(types.map((t) => ['type', t]));
+    if (account) filter.set('account', account);
+    for await (const { id, event, data } of this.#frames(`${eventsAfter(node, this.#cursor!)}&${filter}`, signal)) {
+      if (!isPosition(id)) continue;
+      const height = heightOf(id);
+      if (height < this.#cursor!.height || (height === this.#cursor!.height && this.#cursor!.id)) continue;
       const block: BlockEvents | undefined = event === 'app' ? parseKeepingSource(data!) : undefined;
-      for (const e of block ? this.#select(block) : []) yield { ...e, height, time: block!.time };
-      this.#advance({ height, hash: zeroHash });
+      const events = block ? this.#select(block).map((e) => ({ ...e, height, time: block.time })) : [];
+      yield* withPosition(events, id);
+      this.#advance({ height, hash: zeroHash, id });
     }
   }
 
-  #advance(position: Position): void {
-    this.#position = position;
+  #advance(cursor: Cursor): void {
+    if (cursor.id !== this.#cursor?.id) this.#replacedOn.clear();
+    if (cursor.id) this.#trail.add(cursor.id);
+    this.#cursor = cursor;
     this.#failures = 0;
     this.#timeouts = 0;
   }

@@ -101,6 +101,13 @@ export function errorOf(status: number, error: any, retryAfter: unknown): ApiErr
   return e;
 }
 
+/** The codes with which Node.js reports that the verification of a certificate has failed. */
+const certificateCodes = /CERT|^UNABLE_TO_VERIFY_LEAF_SIGNATURE$|^INVALID_(CA|PURPOSE)$|^PATH_LENGTH_EXCEEDED$/;
+
+/** Reports whether `fetch` failed because of the node's certificate. Browsers do not reveal that. */
+export const badCertificate = (e: unknown): boolean =>
+  e instanceof TypeError && certificateCodes.test((e.cause as { code?: string } | undefined)?.code ?? '');
+
 /** An entry of a stream of server-sent events. One without data gives only the position. */
 export interface Frame {
   id?: string;

@@ -3,6 +3,7 @@ export { Bridge, type BridgeConfig, type BridgeOptions, type DepositState, type 
 export { Client, type Options } from './client.js';
 export { ApiError, RejectedError, UnavailableError, UnknownOutcomeError, VerificationError } from './errors.js';
 export type { EventOptions } from './events.js';
+export { ChainReplacedError } from './position.js';
 export { generateKey, keyFromFile, storedKey, type KeyFile, type Signer } from './keys.js';
 export type { ResumeOptions, Sender, SenderOptions, SendOptions } from './sender.js';
 export { signTransaction, transactionHash, type Draft } from './transaction.js';

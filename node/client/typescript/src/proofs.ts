@@ -97,8 +97,8 @@ function valueOf(root: string, key: Uint8Array, nodes: string[]): Uint8Array | u
 
 /** Returns the entry that a proof proves for a key. `signers` must have merged the rotations of the proof. */
 export async function verifyProof(key: Uint8Array, proof: Proof, signers: Signers): Promise<StateEntry> {
-  await verifyHeader(proof.header, proof.signature, signers);
-  return { value: valueOf(proof.header.state_root, key, proof.nodes), height: proof.header.height };
+  const block_hash = await verifyHeader(proof.header, proof.signature, signers);
+  return { value: valueOf(proof.header.state_root, key, proof.nodes), height: proof.header.height, block_hash };
 }
 
 export const accountKey = (id: string): Uint8Array => join(['a/', unhex(id, 32)]);

@@ -34,6 +34,11 @@ export interface EventPlace {
   time: number;
   tx: string;
   index: number;
+  /**
+   * Set on the last selected event of each block. Store it when you have processed the block's events, and pass it as
+   * `after` to resume the stream.
+   */
+  position?: string;
 }
 
 export interface CallOptions {
@@ -113,6 +118,7 @@ export interface Account {
 export interface StateEntry {
   value: Uint8Array | undefined;
   height: number;
+  block_hash: string;
 }
 
 /** What the hash of a block covers besides its transactions. */

@@ -10,6 +10,8 @@ import type { Account, Block, StateEntry, Trust } from './types.js';
 const keysEveryMs = 60_000;
 const maxBlockChars = 128 << 20;
 
+export type NewestEvents = { at: number; atHash: string; height: number; hash: string };
+
 export class Verifier {
   readonly #nodes: Nodes;
   #signers: Signers | undefined;
@@ -55,13 +57,13 @@ export class Verifier {
     return this.#prove(`/v1/state/${hex(key)}`, key, matches, signal);
   }
 
-  /** Returns the height and the hash of the newest events in the state after the block `at`. */
-  async newestEvents(signal: AbortSignal): Promise<{ at: number; height: number; hash: string }> {
-    const { value, height: at } = await this.state(utf8('e/'), signal);
-    if (!value) return { at, height: 0, hash: zeroHash };
+  /** Returns the height and the hash of the newest events in the state after the block `at`, whose hash is `atHash`. */
+  async newestEvents(signal: AbortSignal): Promise<NewestEvents> {
+    const { value, height: at, block_hash: atHash } = await this.state(utf8('e/'), signal);
+    if (!value) return { at, atHash, height: 0, hash: zeroHash };
     const r = new Reader(value);
     check(r.uint(1) === 1, 'the hash of the events has an unknown layout');
-    return { at, height: r.uint(8), hash: hex(r.take(32)) };
+    return { at, atHash, height: r.uint(8), hash: hex(r.take(32)) };
   }
 
   /**

@@ -9,6 +9,7 @@ import { Nodes } from '../dist/nodes.js';
 const urls = [1, 2, 3, 4, 5].map((i) => `http://node${i}`);
 const never = new Promise(() => {});
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const position = (height) => `${height}-${'ab'.repeat(32)}`;
 const forever = new AbortController().signal;
 
 /** Runs a test in virtual time, which jumps to the next timer whenever nothing else can run. */
@@ -120,12 +121,12 @@ test('a refusal of the request says nothing about an attempt that stays open', (
 test('a stream goes on within 3 s after two silent nodes', (t) =>
   inVirtualTime(t, async () => {
     const entry = (height) =>
-      `id: ${height}\nevent: app\ndata: {"height":${height},"events":[{"type":"x","fields":{}}]}\n\n`;
+      `id: ${position(height)}\nevent: app\ndata: {"height":${height},"events":[{"type":"x","fields":{}}]}\n\n`;
     t.mock.method(globalThis, 'fetch', async (url) => {
       const { origin, searchParams } = new URL(url);
       if (origin === urls[1]) return never;
-      const from = Number(searchParams.get('from'));
-      const text = `id: ${from - 1}\n\n${entry(from)}`; // then the node is silent, too
+      const from = Number(searchParams.get('from') ?? parseInt(searchParams.get('after')) + 1);
+      const text = `id: ${position(from - 1)}\n\n${entry(from)}`; // then the node is silent, too
       return new Response(new ReadableStream({ start: (stream) => stream.enqueue(new TextEncoder().encode(text)) }));
     });
     const events = new EventStream(new Nodes({ nodes: urls }), undefined, { from: 1, verify: false }).run();
@@ -197,9 +198,9 @@ test('a stream goes on soon after a long time without a quorum', (t) =>
       if (urls.slice(0, 2).includes(new URL(url).origin)) return never;
       const start = (stream) => {
         const send = (text) => stream.enqueue(new TextEncoder().encode(text));
-        send('id: 0\n\n');
+        send(`id: ${position(0)}\n\n`);
         if (performance.now() < back) setTimeout(() => stream.close(), 400); // as a node that is not ready
-        else send('id: 1\nevent: app\ndata: {"height":1,"events":[{"type":"x","fields":{}}]}\n\n');
+        else send(firstEvent);
       };
       return new Response(new ReadableStream({ start }));
     });
@@ -209,7 +210,7 @@ test('a stream goes on soon after a long time without a quorum', (t) =>
     await events.return();
   }));
 
-const firstEvent = 'id: 1\nevent: app\ndata: {"height":1,"events":[{"type":"x","fields":{}}]}\n\n';
+const firstEvent = `id: ${position(1)}\nevent: app\ndata: {"height":1,"events":[{"type":"x","fields":{}}]}\n\n`;
 const bytes = (text) => new TextEncoder().encode(text);
 
 for (const [name, downMs, refused] of [
@@ -242,7 +243,7 @@ test('streams that have worked do not add to the backoff, also without any event
       const send = async (stream) => {
         if (++connections > 12) return stream.enqueue(bytes(firstEvent));
         for (let heartbeats = 0; heartbeats < 20; heartbeats++) {
-          stream.enqueue(bytes(': still here\nid: 0\n\n'));
+          stream.enqueue(bytes(`: still here\nid: ${position(0)}\n\n`));
           lastByteAt = performance.now();
           await sleep(400);
         }
@@ -254,3 +255,66 @@ test('streams that have worked do not add to the backoff, also without any event
     await events.return();
     assert.ok(longest <= 3000, `blind for ${longest} ms`);
   }));
+
+const replaced = () => new Response('{"error":{"code":"chain_replaced","message":"lost"}}', { status: 410 });
+
+for (const [kept, atLeast, pruned = 0] of [
+  [2999, 3000],
+  [2500, 2501],
+  [700, 600],
+  [0, 1],
+  [2991, 2992, 2991],
+]) {
+  test(`a stream without events names the first lost height when ${kept} of 3000 blocks are kept`, (t) =>
+    inVirtualTime(t, async () => {
+      const heartbeats = Array.from({ length: 3001 }, (_, height) => `id: ${position(height)}\n\n`).join('');
+      t.mock.method(globalThis, 'fetch', async (url) => {
+        const { origin, searchParams } = new URL(url);
+        if (origin === urls[0]) return new Response(heartbeats); // this node is left on the old chain
+        const height = parseInt(searchParams.get('after'));
+        if (height < pruned) return new Response('{"error":{"code":"not_found"}}', { status: 404 });
+        return height > kept ? replaced() : new Response('retry: 1000\n\n');
+      });
+      const events = new EventStream(new Nodes({ nodes: urls }), undefined, { from: 1, verify: false }).run();
+      const error = await events.next().catch((e) => e);
+      assert.deepEqual([error.name, error.position], ['ChainReplacedError', position(3000)]);
+      assert.ok(error.lostFrom >= atLeast && error.lostFrom <= kept + 1, error.message);
+    }));
+}
+
+for (const [liars, outcome] of [
+  [1, undefined],
+  [2, 'ChainReplacedError'],
+]) {
+  test(`a verifying stream needs two witnesses of a replaced chain, and has ${liars}`, (t) =>
+    inVirtualTime(t, async () => {
+      t.mock.method(globalThis, 'fetch', async (url) =>
+        urls.slice(0, liars).includes(new URL(url).origin) ? replaced() : new Response('retry: 1000\n\n'),
+      );
+      const verifier = { newestEvents: async () => ({ at: 5, atHash: 'ab'.repeat(32), height: 0, hash: '' }) };
+      const ended = await within(undefined, 600_000, (signal) =>
+        new EventStream(new Nodes({ nodes: urls }), verifier, { signal }).run().next(),
+      ).catch((e) => e);
+      assert.equal(ended.name, outcome);
+    }));
+}
+
+for (const [untrusted, outageMs, fails] of [
+  [2, 3_600_000, false],
+  [3, 20_000, false],
+  [3, 3_600_000, true],
+]) {
+  test(`a stream with ${untrusted} of 5 bad certificates, while the other nodes are down for ${outageMs} ms`, (t) =>
+    inVirtualTime(t, async () => {
+      const failure = (code) => new TypeError('fetch failed', { cause: { code } });
+      t.mock.method(globalThis, 'fetch', async (url) => {
+        if (urls.slice(0, untrusted).includes(new URL(url).origin)) throw failure('CERT_HAS_EXPIRED');
+        if (performance.now() < outageMs) throw failure('ECONNREFUSED');
+        return new Response(firstEvent);
+      });
+      const events = new EventStream(new Nodes({ nodes: urls }), undefined, { from: 1, verify: false }).run();
+      if (fails) await assert.rejects(events.next(), { cause: { code: 'CERT_HAS_EXPIRED' } });
+      else assert.equal((await events.next()).value.height, 1);
+      await events.return();
+    }));
+}

@@ -1,0 +1,79 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// startPosition returns the last block that the reader of a stream has: the block in Last-Event-ID or ?after, else the
+// block below ?from, else the latest final block. The hash is zero if ?from names a future height.
+func (s *Server) startPosition(r *http.Request, query url.Values) (p api.StreamPosition, err error) {
+	ctx := r.Context()
+	if query.Has("after") && query.Has("from") {
+		return p, api.Malformed("give after or from, not both")
+	}
+	// The header has priority, because a browser's EventSource reconnects with the original URL.
+	if text := cmp.Or(r.Header.Get("Last-Event-ID"), query.Get("after")); text != "" {
+		if err := p.UnmarshalText([]byte(text)); err != nil {
+			return p, api.Malformed(quote(text) + " is " + err.Error())
+		}
+		return p, s.checkPosition(ctx, p)
+	}
+	if !query.Has("from") {
+		status := s.backend.Status() // reads no block, so that the status page also works on a halted node
+		return api.StreamPosition{Height: status.Height, Hash: status.TipHash}, nil
+	}
+	from, err := heightParam(query, "from")
+	if err != nil {
+		return p, err
+	}
+	if from == 0 {
+		return p, api.Malformed("from: block events start at 1")
+	}
+	return s.positionAt(ctx, from-1)
+}
+
+// checkPosition returns [api.ChainReplaced] if p is not on the chain. Only a node that has caught up can say so: the
+// reader may come from a node that is ahead, or this node may be the one that is left on the old chain.
+func (s *Server) checkPosition(ctx context.Context, p api.StreamPosition) error {
+	if local, err := s.positionAt(ctx, p.Height); err != nil || local == p {
+		return err
+	}
+	catchingUp, cancel := context.WithTimeout(ctx, s.cfg.QueryTimeout)
+	defer cancel()
+	if _, err := s.backend.ConsistentState(catchingUp); err != nil {
+		return err
+	}
+	if local, err := s.positionAt(ctx, p.Height); err != nil || local == p {
+		return err
+	}
+	return api.ChainReplaced(p)
+}
+
+// positionAt returns the position of block h, with a zero hash if this node has not reached h. It returns a 404 if the
+// block after h is pruned. Block h itself may be pruned, because the next block contains its hash.
+func (s *Server) positionAt(ctx context.Context, h block.Height) (api.StreamPosition, error) {
+	p := api.StreamPosition{Height: h}
+	latest := s.backend.Latest(ctx)
+	if h > latest {
+		return p, nil
+	}
+	read := min(h+1, latest)
+	err := s.withBlock(ctx, read, func(f block.Final) error {
+		if p.Hash = f.Block.Header.Parent; read == h {
+			p.Hash = f.Block.Hash()
+		}
+		return nil
+	})
+	if errors.Is(err, api.ErrNotFound) {
+		return p, api.NotFound(fmt.Sprintf("block %d is pruned on this node", read))
+	}
+	return p, err
+}
