@@ -10,27 +10,36 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// Position is the place of a transaction in the chain. Its text is "HEIGHT.INDEX".
+// Position is the place of a transaction in the chain. Its text form is "HEIGHT.INDEX-HASH", or "HEIGHT.INDEX" if
+// BlockHash is zero. An index returns positions with the hash, and rejects them if a recovery has replaced the block.
 type Position struct {
-	Height block.Height
-	Index  uint32
+	Height    block.Height
+	Index     uint32
+	BlockHash block.Hash
 }
 
 // String returns the text.
-func (p Position) String() string { return fmt.Sprintf("%d.%d", p.Height, p.Index) }
+func (p Position) String() string {
+	if p.BlockHash.IsZero() {
+		return fmt.Sprintf("%d.%d", p.Height, p.Index)
+	}
+	return fmt.Sprintf("%d.%d-%s", p.Height, p.Index, p.BlockHash)
+}
 
 // MarshalText returns the text.
 func (p Position) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
 // UnmarshalText reads the text.
 func (p *Position) UnmarshalText(text []byte) error {
-	height, index, _ := strings.Cut(string(text), ".")
+	place, hashText, hasHash := strings.Cut(string(text), "-")
+	height, index, _ := strings.Cut(place, ".")
 	h, errHeight := strconv.ParseUint(height, 10, 63)
 	i, errIndex := strconv.ParseUint(index, 10, 31)
-	if errHeight != nil || errIndex != nil {
+	var hash block.Hash
+	if errHeight != nil || errIndex != nil || hasHash && hash.UnmarshalText([]byte(hashText)) != nil {
 		return errors.New("not a position such as 17.0, which is transaction 0 of block 17")
 	}
-	*p = Position{block.Height(h), uint32(i)}
+	*p = Position{block.Height(h), uint32(i), hash}
 	return nil
 }
 
@@ -140,8 +149,9 @@ type SearchResult struct {
 
 // Delivery is the body of a request to a webhook: its events of one block.
 type Delivery struct {
-	ChainID string       `json:"chain_id"`
-	Height  block.Height `json:"height"`
-	Time    int64        `json:"time"` // Unix milliseconds
-	Events  []TxEvent    `json:"events"`
+	ChainID   string       `json:"chain_id"`
+	Height    block.Height `json:"height"`
+	BlockHash block.Hash   `json:"block_hash"`
+	Time      int64        `json:"time"` // Unix milliseconds
+	Events    []TxEvent    `json:"events"`
 }

@@ -149,7 +149,7 @@ func transactionsText(page *api.AccountHistory, forwards bool) string {
 			changes = append(changes, strings.Replace("+"+c.Amount, "+-", "-", 1)+" "+c.Asset+" = "+c.Balance)
 		}
 		rows = append(rows, []string{
-			tx.Position.String(), health.Date(tx.Time), fmt.Sprintf("%.12s", tx.Hash.String()),
+			fmt.Sprintf("%d.%d", tx.Height, tx.Index), health.Date(tx.Time), fmt.Sprintf("%.12s", tx.Hash.String()),
 			fmt.Sprintf("%.12s", tx.Sender.String()), strings.Join(slices.Compact(types), ", "),
 			strings.Join(changes, ", "),
 		})

@@ -48,7 +48,7 @@ const (
 var (
 	paramLimit     = param{name: "limit", value: valueNumber, doc: "The most entries: 50 by default, at most 500."}
 	paramAfterNext = param{name: "after", value: valueText, doc: "The value of next in the page before."}
-	valuePosition  = matching(`^[0-9]+\.[0-9]+$`)
+	valuePosition  = matching(`^[0-9]+\.[0-9]+(-[0-9a-fA-F]{64})?$`)
 )
 
 // indexRoutes returns the routes that need an index.
@@ -59,7 +59,7 @@ func (s *Server) indexRoutes() []route {
 		name: "getAccountHistory", summary: "Returns a page of the transactions of an account. Needs an index.",
 		params: []param{
 			paramPubkey, paramLimit, paramConsistency,
-			{name: "before", value: valuePosition, doc: "Only transactions before this position, HEIGHT.INDEX."},
+			{name: "before", value: valuePosition, doc: "Only transactions before this position, HEIGHT.INDEX[-HASH]."},
 			{name: "after", value: valuePosition, doc: "Only transactions after this position, the oldest first."},
 		},
 		answer: api.AccountHistory{},

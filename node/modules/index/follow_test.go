@@ -379,7 +379,7 @@ func TestWebhook(t *testing.T) {
 			id, mac := r.Header.Get("webhook-id"), hmac.New(sha256.New, secret)
 			mac.Write(fmt.Appendf(nil, "%s.%s.%s", id, r.Header.Get("webhook-timestamp"), body))
 			var d api.Delivery
-			if json.Unmarshal(body, &d) != nil || id != fmt.Sprint(d.Height) ||
+			if json.Unmarshal(body, &d) != nil || id != fmt.Sprint(d.Height, "-", d.BlockHash) ||
 				r.Header.Get("webhook-signature") != "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)) {
 				w.t.Errorf("request %v %s", r.Header, body)
 			}
@@ -411,7 +411,7 @@ func TestWebhook(t *testing.T) {
 		pay := func(amount uint64) {
 			r := w.Send("ann", chain.Transfer{To: bob, Asset: "native", Amount: chain.NewAmount(amount)},
 				chain.Transfer{To: AccountNamed("carol"), Asset: "native", Amount: chain.NewAmount(1)})
-			want = append(want, fmt.Sprint(r.Height, " ", r.Hash, " ", amount))
+			want = append(want, fmt.Sprint(r.Height, "-", r.BlockHash, " ", r.Hash, " ", amount))
 			w.Send("bob", note{`{}`})
 		}
 		pay(5)

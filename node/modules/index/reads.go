@@ -1,6 +1,7 @@
 package index
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -86,7 +87,7 @@ func (x *Index) AccountHistory(ctx context.Context, account block.Key, q api.His
 		after = *q.After
 		order = "ASC"
 	}
-	query := `SELECT a.height, a.tx_index, t.hash, t.sender, t.nonce, b.time_ms
+	query := `SELECT a.height, a.tx_index, t.hash, t.sender, t.nonce, b.time_ms, b.hash
 		FROM (SELECT height, tx_index FROM account_transactions
 			WHERE account = $1 AND (height, tx_index) > ($2, $3) AND (height, tx_index) < ($4, $5)
 			ORDER BY height ` + order + `, tx_index ` + order + ` LIMIT $6) a
@@ -97,10 +98,15 @@ func (x *Index) AccountHistory(ctx context.Context, account block.Key, q api.His
 		q.Limit + 1,
 	}
 	err = x.read(ctx, local, func(tx *sql.Tx, p *position) error {
+		if err := cmp.Or(checkPosition(ctx, tx, p, after, local), checkPosition(ctx, tx, p, before, local)); err != nil {
+			return err
+		}
 		page = api.AccountHistory{Transactions: []api.HistoryTx{}, First: p.first, Height: p.height()}
 		var found []api.HistoryTx
 		var t api.HistoryTx
-		targets := []any{&t.Height, &t.Index, asText{&t.Hash}, asText{&t.Sender}, &t.Nonce, &t.Time}
+		targets := []any{
+			&t.Height, &t.Index, asText{&t.Hash}, asText{&t.Sender}, &t.Nonce, &t.Time, asText{&t.Position.BlockHash},
+		}
 		if err := scanRows(ctx, tx, query, args, targets, func() { found = append(found, t) }); err != nil {
 			return err
 		}
@@ -110,7 +116,7 @@ func (x *Index) AccountHistory(ctx context.Context, account block.Key, q api.His
 				page.Next = &page.Transactions[i-1].Position
 				break
 			}
-			t.Position = api.Position{Height: t.Height, Index: t.Index}
+			t.Position.Height, t.Position.Index = t.Height, t.Index
 			added, err := readDetails(ctx, tx, chain.PublicKey(account), &t)
 			if err != nil {
 				return err
@@ -121,6 +127,27 @@ func (x *Index) AccountHistory(ctx context.Context, account block.Key, q api.His
 		return nil
 	})
 	return page, err
+}
+
+// checkPosition returns an error if a client's position names a block that is not in the index. Otherwise a client that
+// follows an account would skip the transactions that replaced lost blocks. A position without a hash is not checked.
+func checkPosition(ctx context.Context, tx *sql.Tx, p *position, at api.Position, local bool) error {
+	if at.BlockHash.IsZero() {
+		return nil
+	}
+	var hash block.Hash
+	err := tx.QueryRowContext(ctx, `SELECT hash FROM blocks WHERE height = $1`, int64(at.Height)).Scan(asText{&hash})
+	switch {
+	case err != nil && !errors.Is(err, sql.ErrNoRows):
+		return err
+	case hash == at.BlockHash:
+		return nil
+	case at.Height < p.first:
+		return api.Gone(fmt.Sprintf("that position is before block %d, with which the index begins", p.first))
+	case local: // this index may be behind, or on the old chain
+		return api.Unavailable("the index does not have the block of that position: ask without consistency=local")
+	}
+	return api.ChainReplaced(api.StreamPosition{Height: at.Height, Hash: at.BlockHash})
 }
 
 // readDetails adds the messages, events and changes of balances to a transaction of an account, and returns their size.

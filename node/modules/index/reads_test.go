@@ -44,7 +44,7 @@ func (w *world) history(c *client.Client, name string, q api.HistoryQuery) (all 
 		page, err := c.AccountHistory(w.t.Context(), key(name), q)
 		w.must(err)
 		for _, tx := range page.Transactions {
-			all = append(all, fmt.Sprint(tx.Position, tx.Changes))
+			all = append(all, fmt.Sprintf("%d.%d %v", tx.Position.Height, tx.Position.Index, tx.Changes))
 		}
 		switch {
 		case page.Next == nil:
@@ -55,6 +55,26 @@ func (w *world) history(c *client.Client, name string, q api.HistoryQuery) (all 
 			q.Before = page.Next
 		}
 	}
+}
+
+// A client that follows an account with a position from before a recovery must not skip the new transactions.
+func TestHistoryRejectsAPositionOfAnotherChain(t *testing.T) {
+	onBoth(t, func(w *world) {
+		t, ctx, x := w.t, w.t.Context(), w.start("indexer")
+		paid := w.pay("ann", "bob", 1)
+		page, err := x.api.AccountHistory(ctx, key("bob"), api.HistoryQuery{})
+		w.must(err)
+		if got, want := page.Transactions[0].Position.String(), "1.0-"+paid.BlockHash.String(); got != want {
+			t.Errorf("position %s, want %s", got, want)
+		}
+		replaced := api.Position{Height: paid.Height, BlockHash: paid.Hash}
+		aboveTheTip := api.Position{Height: paid.Height + 5, BlockHash: paid.BlockHash}
+		for _, q := range []api.HistoryQuery{{After: &replaced}, {Before: &replaced}, {After: &aboveTheTip}} {
+			if _, err := x.api.AccountHistory(ctx, key("bob"), q); !client.IsCode(err, api.CodeChainReplaced) {
+				t.Errorf("after %v, before %v: %v", q.After, q.Before, err)
+			}
+		}
+	})
 }
 
 func TestReads(t *testing.T) {

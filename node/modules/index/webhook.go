@@ -36,7 +36,8 @@ const (
 
 // Webhook is a receiver of events. It gets a POST with a [api.Delivery] for each block that has events for it, in
 // order and at least once, until it answers with a status of 2xx. The headers are those of
-// https://www.standardwebhooks.com: webhook-id is the height, and webhook-signature an HMAC-SHA256 with Secret.
+// https://www.standardwebhooks.com: webhook-id is the block's height and hash ([api.StreamPosition]), and
+// webhook-signature an HMAC-SHA256 with Secret.
 type Webhook struct {
 	// Name names the cursor. A new one begins behind the newest block of the index.
 	Name   string
@@ -133,8 +134,8 @@ func (j *webhookJob) send(ctx context.Context, h block.Height) error {
 	d := api.Delivery{ChainID: j.chain.Genesis().Header.ChainID, Height: h}
 	var e api.TxEvent
 	var fields sql.RawBytes
-	query, args := j.selectEvents("b.time_ms, t.hash, e.tx_index, e.type, e.fields", "e.event_index", h, h)
-	targets := []any{&d.Time, asText{&e.Tx}, &e.Index, &e.Type, &fields}
+	query, args := j.selectEvents("b.hash, b.time_ms, t.hash, e.tx_index, e.type, e.fields", "e.event_index", h, h)
+	targets := []any{asText{&d.BlockHash}, &d.Time, asText{&e.Tx}, &e.Index, &e.Type, &fields}
 	if err := scanRows(ctx, j.db.reader, query, args, targets, func() {
 		e.Fields = bytes.Clone(fields)
 		d.Events = append(d.Events, e)
@@ -148,7 +149,7 @@ func (j *webhookJob) send(ctx context.Context, h block.Height) error {
 	if err != nil {
 		return err
 	}
-	if err := j.post(ctx, strconv.FormatUint(uint64(h), 10), body); err != nil {
+	if err := j.post(ctx, api.StreamPosition{Height: h, Hash: d.BlockHash}.String(), body); err != nil {
 		return receiverError{err}
 	}
 	return nil
