@@ -97,6 +97,7 @@ func Run(o Options) (*Report, error) {
 	if err := c.startUsers(ctx); err != nil {
 		return nil, err
 	}
+	subscribers := c.startSubscribers()
 	c.injectFaults()
 	last, cancel := context.WithTimeout(ctx, recoveryLimit)
 	c.load.Finish(last)
@@ -120,7 +121,9 @@ func Run(o Options) (*Report, error) {
 			c.heights())
 	}
 	c.calendar.judge()
+	streams := c.checkSubscribers(ctx, subscribers)
 	r.Verdicts = append([]*judge.Verdict{recovered, sums, c.checkTime(), c.checkIndex(ctx, r)}, c.judge(ctx, r)...)
+	r.Verdicts = append(r.Verdicts, streams)
 	for _, text := range c.problems {
 		recovered.Fail("%s", text)
 	}
