@@ -3,27 +3,29 @@ package node
 import (
 	"context"
 	"io"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/catchup"
 )
 
+// maxBackupClockOffset is how far a node's clock may be from the cluster's time when it saves a scheduled state. States
+// are named after that clock, and a restore asks for a choice if their times are out of order by more than a minute.
+const maxBackupClockOffset = 30 * time.Second
+
 // SetBackedUp changes Config.BackedUp.
 func (n *Node) SetBackedUp(on bool) { n.backups.Expect(on) }
 
 // BackupStatus implements server.Backups.
 func (n *Node) BackupStatus(context.Context) (api.BackupStatus, error) {
-	v := n.view.Load()
+	offset, _ := n.clocks.Offset()
 	signed, _ := n.store.SignerRecord()
 	base, err := n.store.HistoryBase()
 	s := api.BackupStatus{
 		ID: n.cfg.ID, Cluster: block.Hash(n.base.ClusterID()), Genesis: n.finals.Genesis().Hash(),
-		Leads: v.Leading && n.recovering() == nil, Blocks: api.HeightRange{From: base, To: signed},
-		Rotations: n.Signers().Rotations, Record: n.backups.Record(),
-	}
-	if v.Leader != "" && v.Leader != n.cfg.ID {
-		s.LeaderBase = n.peerStatus.Report(v.Leader).Base
+		Joined: n.store.Synced() > 0, Ready: n.Ready() == nil && offset.Abs() < maxBackupClockOffset,
+		Blocks: api.HeightRange{From: base, To: signed}, Rotations: n.Signers().Rotations, Record: n.backups.Record(),
 	}
 	return s, err
 }

@@ -74,6 +74,7 @@ func (n *Node) collect(ch base.Samples) {
 	}
 	gauge("leading", "1 while this node leads under a valid lease.", base.Truth(n.raft.Leading()))
 	gauge("lease_seconds", "Remaining time of this node's lease.", n.raft.Lease().Seconds())
+	gauge("backup_configured", "1 if backup.to is set on this node.", base.Truth(n.backups.Expected()))
 	gauge("backup_timestamp_seconds", "Unix time of the newest backup that this node knows of, 0 without one.",
 		float64(n.backups.Newest().Time/1000))
 	gauge("tip_height", "Newest height of this node's chain, final or not.", float64(v.Tip.Height))

@@ -41,6 +41,8 @@ type BackupRecord struct {
 	StateCostMs int64 `json:"state_cost_ms"`
 	// Error is why the last run has failed, "" if it has not.
 	Error string `json:"error"`
+	// Warning is why the last run could not delete old states, or "".
+	Warning string `json:"warning,omitempty"`
 }
 
 // BackupStatus is what a run of `baton backup` needs to know about its node: the answer to GET /backup on the admin
@@ -50,12 +52,14 @@ type BackupStatus struct {
 	// Cluster is the id of the node's cluster, and Genesis the hash of its block 0.
 	Cluster block.Hash `json:"cluster"`
 	Genesis block.Hash `json:"genesis"`
-	// Leads is true if the node leads a cluster that serves clients.
-	Leads bool `json:"leads"`
+	// Joined is true once the node has followed a leader of that cluster. Until then its blocks may be imported ones
+	// that the cluster does not have (PROTOCOL F5).
+	Joined bool `json:"joined"`
+	// Ready is true if the node may save a scheduled state: it is in contact with a leader, is caught up, is not
+	// recovering, and its clock is close to the cluster's time.
+	Ready bool `json:"ready"`
 	// Blocks are the final blocks that the node has stored with their events.
 	Blocks HeightRange `json:"blocks"`
-	// LeaderBase is the lowest block of the leader, 0 if that is unknown.
-	LeaderBase block.Height `json:"leader_base"`
 	// Rotations are those of the processor key in the node's final chain.
 	Rotations []block.Rotation `json:"rotations"`
 	Record    BackupRecord     `json:"record"`

@@ -156,7 +156,7 @@ func (m *machine) backUp(to *storage) (backup.Result, error) {
 	}
 	job := backup.Job{
 		Node: backedUpNode{n, p}, Store: to, Recipient: to.key.Identity.Recipient(), Source: to.key.Source, KeepDays: 1,
-		Scheduled: true,
+		Scheduled: true, Interval: backupEvery * 4 / 5,
 	}
 	res, err := job.Run(p.ctx)
 	m.c.logf("%s backs up: %+v: %v", m.id, res, err)

@@ -15,8 +15,11 @@ import (
 	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
 )
 
-// backupEvery is a tenth of the period of baton-backup.timer, so that more faults hit a backup.
-const backupEvery = 30 * time.Second
+// The soak backs up ten times as often as baton-backup.timer, so that more faults hit a backup.
+const (
+	backupEvery   = 30 * time.Second
+	stateInterval = 24 * time.Second
+)
 
 // backups are those of a soak run.
 type backups struct {
@@ -35,7 +38,7 @@ func (b *backups) runTimers(ctx context.Context) {
 			for launch.Sleep(ctx, pause) == nil {
 				pause = backupEvery
 				b.runs.Add(1)
-				if n.Admin(ctx, "backup", "--scheduled") != nil {
+				if n.Admin(ctx, "backup", "--scheduled", "--interval", stateInterval.String()) != nil {
 					b.failed.Add(1) // faults cause that
 				}
 			}

@@ -112,9 +112,16 @@ groups:
           summary: "{{ $labels.instance }} has lost log lines"
           description: "The reader of its log is too slow, or has ended."
       - alert: BatonBackupOld
-        expr: time() - max by (job) (baton_backup_timestamp_seconds) > 3600
+        expr: time() - max by (job) (baton_backup_timestamp_seconds) > 3600 and max by (job) (baton_backup_configured) == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no good backup of the last hour"
+          description: "Read `journalctl -u baton-backup` on the nodes."
+      - alert: BatonBackupOld
+        expr: max by (job) (baton_backup_configured) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has no good backup of the last hour"
-          description: "Read `journalctl -u baton-backup`, or set up backups: see BACKUP.md."
+          summary: "{{ $labels.job }} makes no backups"
+          description: "Set up backups: see BACKUP.md."

@@ -95,8 +95,9 @@ func newBackupCmd(p *Program) *cobra.Command {
 			"backup.recipient. The node must have a leader.\n\n" +
 			"The 12 highest states stay, and one of each of the last 24 hours and backup.keep days. Blocks\n" +
 			"always stay, and so does everything from before a recovery.\n\n" +
-			"baton-backup.timer runs `backup --scheduled` on all nodes every five minutes. Then only the leader\n" +
-			"saves a state, and a large one less often, so that backups take at most a tenth of a core.",
+			"baton-backup.timer runs `backup --scheduled` on all nodes every five minutes. Each node then saves\n" +
+			"the missing blocks. It saves a state only if it is caught up and the store has no recent one. Large\n" +
+			"states are saved less often, so that backups take at most a tenth of a core.",
 		Example: "  baton backup",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := node.prepare(&job); err != nil {
@@ -113,7 +114,9 @@ func newBackupCmd(p *Program) *cobra.Command {
 		},
 	}
 	node.add(cmd, p)
-	cmd.Flags().BoolVar(&job.Scheduled, "scheduled", false, "save a state only on the leader, and only if one is due")
+	cmd.Flags().BoolVar(&job.Scheduled, "scheduled", false, "save a state only if one is due and this node is caught up")
+	cmd.Flags().DurationVar(&job.Interval, "interval", backup.Interval, "for tests with a faster timer")
+	cobra.CheckErr(cmd.Flags().MarkHidden("interval"))
 	cmd.Flags().BoolVar(&job.Recheck, "recheck", false, "look for all blocks in backup.to, and save the missing ones")
 	cmd.AddCommand(newBackupVerifyCmd(p), newBackupBlocksCmd(p))
 	return cmd

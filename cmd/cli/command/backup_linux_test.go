@@ -254,6 +254,16 @@ func TestBackupWithBadFiles(t *testing.T) {
 	clitest.MustHave(t, s.fails(restore()...), "another backup key")
 }
 
+// awaitScheduledState repeats the timer's command until it saves a state. A busy node may not be ready at first.
+func (s *site) awaitScheduledState(i int) (res backup.Result) {
+	s.t.Helper()
+	eventually(s.t, "a scheduled run saves a state", func() bool {
+		code, stdout, _ := clitest.Run(s.t, s.program, s.on(i, "backup --scheduled --json")...)
+		return code == 0 && json.Unmarshal([]byte(stdout), &res) == nil && res.State != ""
+	})
+	return res
+}
+
 func TestBackupsGoOnAfterTrouble(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
@@ -275,7 +285,7 @@ func TestBackupsGoOnAfterTrouble(t *testing.T) {
 	}
 
 	s.set(0, "backup.to", s.store)
-	first := s.backUp(0, "--scheduled")
+	first := s.awaitScheduledState(0)
 	s.pay()
 	until(t, s.on(0, "status"), "OK: ", "the state of block 1, and the blocks from 1 on", "at risk: 1")
 	if got, _ := json.Number(metric(t, at(s.hosts[0]), "baton_backup_timestamp_seconds")).Float64(); int64(got) !=
@@ -287,7 +297,7 @@ func TestBackupsGoOnAfterTrouble(t *testing.T) {
 	for _, name := range append(s.files(s.files(first.Prefix + "/blocks")[0]), first.State) {
 		s.must(s.openStore().Delete(t.Context(), name))
 	}
-	last := s.backUp(0, "--scheduled")
+	last := s.awaitScheduledState(0)
 	clitest.MustHave(t, s.good(s.verify()...), "the state of block 2, and the blocks from 1 on")
 
 	// The timer has not run for two hours.
@@ -299,10 +309,46 @@ func TestBackupsGoOnAfterTrouble(t *testing.T) {
 	s.backUp(0)
 	until(t, s.on(0, "status"), "OK: ")
 
+	// The store forbids deletes.
+	record.Newest.Time = time.Now().UnixMilli()
+	record.Warning = "old states cannot be deleted: access denied"
+	s.must(admin.Call(t.Context(), "node1", s.file(0, "data"), http.MethodPost, "/backup", record, &struct{}{}))
+	until(t, s.on(0, "status"), "WARNING", record.Warning, "versioning")
+
 	// The machine has lost all but its config.
 	s.stop()
 	s.must(os.RemoveAll(s.file(0, "data")))
 	clitest.MustHave(t, s.fails(s.on(0, "bootstrap")...), "has a backup of this chain")
 	s.set(0, "backup.to", wrong)
 	clitest.MustHave(t, s.fails(s.on(0, "bootstrap")...), "backup.to cannot be read")
+}
+
+func TestBackupWithoutTheLeadersVolume(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 3)
+	s.set(0, "backup.to", filepath.Join(t.TempDir(), "unmounted"))
+	s.start()
+	s.pay()
+	until(t, s.on(0, "leader transfer --to node1"), "exit 0")
+	clitest.MustHave(t, s.fails(s.on(0, "backup --scheduled")...), "mount the volume")
+	s.awaitScheduledState(1)
+
+	// The third node adds the new block, but no second state.
+	s.pay()
+	var res backup.Result
+	eventually(t, "node3 saves block 2", func() bool {
+		res = s.backUp(2, "--scheduled", "--interval", "1h")
+		return res.Blocks > 0
+	})
+	if states := s.files(res.Prefix + "/states"); len(states) != 1 {
+		t.Errorf("the store contains the states %q", states)
+	}
+
+	// A node without a leader saves no state, even if one is due.
+	s.stop()
+	s.startNode(2)
+	until(t, s.on(2, "backup --scheduled --interval 0s"), "nothing is due", "exit 0")
+	clitest.MustHave(t, s.good(s.verify()...), "the state of block 1, and the blocks from 1 on")
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path"
@@ -104,10 +105,10 @@ func TestOrderOfPrefixes(t *testing.T) {
 
 // namesOnly is a store with the names of files, and with the content of those that a run has written.
 type namesOnly struct {
-	dirs     map[string][]string
-	content  map[string][]byte
-	requests int
-	readOnly bool // it refuses deletions
+	dirs      map[string][]string
+	content   map[string][]byte
+	requests  int
+	deleteErr error
 }
 
 func newNamesOnly() *namesOnly {
@@ -136,8 +137,8 @@ func (p *namesOnly) Open(_ context.Context, name string) (io.ReadCloser, error) 
 }
 
 func (p *namesOnly) Delete(_ context.Context, name string) error {
-	if p.readOnly {
-		return errors.New("access denied")
+	if p.deleteErr != nil {
+		return p.deleteErr
 	}
 	dir := path.Dir(name)
 	p.dirs[dir] = slices.DeleteFunc(p.dirs[dir], func(n string) bool { return n == path.Base(name) })
@@ -173,16 +174,19 @@ func (n *blocksOnly) ExportHistory(_ context.Context, w io.Writer, blocks api.He
 	return errors.Join(err, out.Close())
 }
 
-// scheduled returns the timer's job on a leader whose states cost an hour, and the prefix. The store has one state.
+// scheduled returns the timer's job on a ready node whose states cost an hour, and the prefix. The store has one state.
 func scheduled(t *testing.T, store *namesOnly, blocks api.HeightRange) (*Job, *blocksOnly, string) {
 	t.Helper()
 	identity, err := age.GenerateX25519Identity()
 	must(t, err)
-	n := &blocksOnly{status: api.BackupStatus{ID: "node1", Cluster: block.Hash{1}, Leads: true, Blocks: blocks}}
+	n := &blocksOnly{status: api.BackupStatus{ID: "node1", Cluster: block.Hash{1}, Blocks: blocks}}
+	n.status.Joined, n.status.Ready = true, true
 	n.status.Record.StateCostMs = time.Hour.Milliseconds()
 	prefix := prefixOf(n.status.Cluster, identity.Recipient().String())
 	store.add(newStateFile(prefix, blocks.To, time.Now(), "node1").name)
-	return &Job{Node: n, Store: store, Recipient: identity.Recipient(), KeepDays: 30, Scheduled: true}, n, prefix
+	job := &Job{Node: n, Store: store, Recipient: identity.Recipient(), KeepDays: 30, Scheduled: true}
+	job.Interval = Interval
+	return job, n, prefix
 }
 
 func mustRun(t *testing.T, job *Job) Result {
@@ -216,35 +220,53 @@ func TestRunCostsTheSameAtAnyLength(t *testing.T) {
 	}
 }
 
-func TestFollowerSavesOnlyWhatTheLeaderLacks(t *testing.T) {
-	store := newNamesOnly()
-	job, n, _ := scheduled(t, store, api.HeightRange{From: 5, To: 30_000})
-	n.status.Leads = false
-	for _, step := range []struct {
-		leaderBase block.Height
-		want       uint64
-	}{{0, 0}, {5, 0}, {25_000, 24_995}, {25_000, 0}} {
-		n.status.LeaderBase = step.leaderBase
-		if res := mustRun(t, job); res.Blocks != step.want {
-			t.Errorf("with a leader that begins at %d it saves %d blocks", step.leaderBase, res.Blocks)
+func TestEveryNodeSavesTheMissingBlocks(t *testing.T) {
+	for _, ready := range []bool{true, false} {
+		store := newNamesOnly()
+		job, n, prefix := scheduled(t, store, api.HeightRange{From: 5, To: 900})
+		n.status.Ready = ready
+		for _, saved := range []api.HeightRange{{From: 51, To: 100}, {From: 301, To: 700}} {
+			store.add(segmentName(prefix, saved, time.Now(), "node2"))
 		}
-	}
-	n.status.Leads = true
-	if res := mustRun(t, job); res.Blocks != 5001 || res.Newest.From != 5 {
-		t.Errorf("as the leader: %+v", res)
+		const below, between, above = 46, 200, 200
+		for _, want := range []uint64{below + between + above, 0} {
+			if res := mustRun(t, job); res.Blocks != want || res.Newest.From != 5 {
+				t.Errorf("ready %t: got %+v, want %d blocks", ready, res, want)
+			}
+		}
 	}
 }
 
-func TestFollowerFillsAGapBetweenSavedBlocks(t *testing.T) {
-	store := newNamesOnly()
-	job, n, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 900})
-	for _, saved := range []api.HeightRange{{From: 1, To: 100}, {From: 301, To: 700}} {
-		store.add(segmentName(prefix, saved, time.Now(), "node2"))
+func TestUnconfirmedBlocksAreNotSaved(t *testing.T) {
+	job, n, _ := scheduled(t, newNamesOnly(), api.HeightRange{From: 1, To: 9})
+	n.status.Joined, n.status.Ready = false, false
+	if res := mustRun(t, job); res.Blocks != 0 {
+		t.Errorf("a node that has not joined saves %d blocks", res.Blocks)
 	}
-	n.status.Leads = false
-	n.status.LeaderBase = 1
-	if res := mustRun(t, job); res.Blocks != 200 {
-		t.Errorf("it saves %d blocks", res.Blocks)
+}
+
+func TestWhenAStateIsDue(t *testing.T) {
+	const shortestTimerPeriod = 4*time.Minute + 30*time.Second
+	for name, c := range map[string]struct {
+		age                   time.Duration // of another node's state
+		notReady, manual, due bool
+	}{
+		"recent state":           {age: time.Minute},
+		"clock slightly ahead":   {age: -clockTolerance / 2},
+		"one timer period later": {age: shortestTimerPeriod, due: true},
+		"node is not ready":      {age: time.Hour, notReady: true},
+		"manual run":             {age: time.Minute, manual: true, due: true},
+	} {
+		store := newNamesOnly()
+		job, n, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 9})
+		clear(store.dirs)
+		store.add(newStateFile(prefix, 5, time.Now().Add(-c.age), "node2").name)
+		n.status.Record.StateCostMs = 0
+		n.status.Ready = !c.notReady
+		job.Scheduled = !c.manual
+		if _, err := job.Run(t.Context()); errors.Is(err, errNoState) != c.due {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }
 
@@ -315,10 +337,20 @@ func TestThinning(t *testing.T) {
 		states[keepHighest-1].height+12 != states[0].height+1 {
 		t.Errorf("%d states of %d days stay: %v", len(states), len(days), states)
 	}
-	store.readOnly = true
-	save(9999, now)
-	if save(9999, now.Add(time.Second)); len(r.result.Warnings) == 0 {
-		t.Error("no warning of a refused deletion")
+}
+
+func TestRefusedDeletionIsRecorded(t *testing.T) {
+	store := newNamesOnly()
+	job, n, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 9})
+	for i := range 2 * keepHighest {
+		store.add(newStateFile(prefix, 1, time.Unix(int64(i), 0), "node1").name)
+	}
+	// fs.ErrNotExist means that another node has deleted the state first.
+	for _, store.deleteErr = range []error{fs.ErrPermission, fs.ErrNotExist, fs.ErrPermission, nil} {
+		mustRun(t, job)
+		if got := n.status.Record.Warning; (got != "") != errors.Is(store.deleteErr, fs.ErrPermission) {
+			t.Errorf("Delete returns %v, and the warning is %q", store.deleteErr, got)
+		}
 	}
 }
 

@@ -51,7 +51,7 @@ func (h head) signers(of block.Signers) (block.Signers, error) {
 
 // Manifest is the content of a state beside the chain.
 type Manifest struct {
-	// Time is the start of the run. The state has all blocks that were final then.
+	// Time is when the run requested the state, which includes all blocks that were final then.
 	Time time.Time `json:"time"`
 	Node string    `json:"node"`
 	// BlocksFrom is the lowest height from which on the prefix had all blocks up to the state, 0 for none.

@@ -188,11 +188,6 @@ func (set ranges) highestGap(in api.HeightRange) (api.HeightRange, bool) {
 	return in, in.From <= in.To
 }
 
-// surround reports whether there are heights of the set both below and above a range.
-func (set ranges) surround(in api.HeightRange) bool {
-	return len(set) > 0 && set[0].From < in.From && in.To < set[len(set)-1].To
-}
-
 // downFrom returns the lowest height from which on the set has all heights up to h, 0 if it lacks h.
 func (set ranges) downFrom(h block.Height) block.Height {
 	for _, r := range set {

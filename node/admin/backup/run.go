@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"slices"
+	"strings"
 	"time"
 
 	"filippo.io/age"
@@ -16,6 +18,10 @@ import (
 	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/api"
 )
+
+// Interval is the age at which a state is no longer recent. It is shorter than the period of baton-backup.timer (4.5 to
+// 5 minutes), so the node that saved the latest state always finds the next one due, unless another node was faster.
+const Interval = 4 * time.Minute
 
 const (
 	// blocksTime is how long a run saves blocks before it saves the state.
@@ -49,16 +55,18 @@ type Job struct {
 	Source block.Hash
 	// KeepDays is the number of days of which a state stays.
 	KeepDays int
-	// Scheduled is set for the timer, which runs on all nodes. Then only the leader saves a state, and only when one is
-	// due. Another node reads names, and saves only old blocks that the leader lacks or has left out.
+	// Scheduled is set for the timer, which runs on all nodes. Such a run saves the missing blocks like any other, but
+	// it saves a state only if the node is ready and the store contains no recent state.
 	Scheduled bool
+	// Interval is how long a state counts as recent, normally [Interval]. Large states count for longer.
+	Interval time.Duration
 	// Recheck forgets which blocks are saved, and takes as long as it needs to save the missing ones.
 	Recheck bool
 }
 
 // Result is what a run has done.
 type Result struct {
-	// Prefix is "" if a scheduled run finds a node without a block.
+	// Prefix is "" if a scheduled run finds a node that has no block or has not joined its cluster.
 	Prefix string `json:"prefix"`
 	// State is the name of the saved state, "" for none. Newest describes the newest state in the prefix.
 	State  string     `json:"state"`
@@ -98,7 +106,7 @@ func (j *Job) Run(ctx context.Context) (Result, error) {
 	}
 	record := api.BackupRecord{
 		State: r.newest.name, Saved: r.saved[max(0, len(r.saved)-maxRanges):], StateCostMs: r.cost.Milliseconds(),
-		Error: errorText(err),
+		Error: errorText(err), Warning: strings.Join(r.result.Warnings, "; "),
 	}
 	if r.newest.name != "" {
 		h := r.newest.height
@@ -129,7 +137,7 @@ func errorText(err error) string {
 func (r *run) readStates(ctx context.Context) ([]stateFile, error) {
 	prefix := prefixOf(r.status.Cluster, r.Recipient.String())
 	states, _, err := listStates(ctx, r.Store, prefix)
-	if err != nil || r.Scheduled && (r.status.Blocks.To == 0 || r.status.Cluster.IsZero()) {
+	if err != nil || r.Scheduled && (r.status.Blocks.To == 0 || r.status.Cluster.IsZero() || !r.status.Joined) {
 		return nil, err
 	}
 	r.result.Prefix = prefix
@@ -147,16 +155,18 @@ func (r *run) readStates(ctx context.Context) ([]stateFile, error) {
 	return states, nil
 }
 
-// save saves the blocks and the state that are up to this run.
+// save saves the missing blocks, and a state if one is due.
 func (r *run) save(ctx context.Context, states []stateFile) error {
-	writes := r.status.Leads || !r.Scheduled
-	if !writes {
-		return r.saveBlocks(ctx, r.status.Blocks.To, max(r.status.LeaderBase, 1)-1, blocksTime)
+	if r.Scheduled && !r.status.Ready {
+		return r.saveBlocks(ctx, r.status.Blocks.To, blocksTime)
 	}
 	r.thin(ctx, states) // first, because the store may be full
-	if r.Scheduled && r.start.Sub(r.newest.time).Abs() < costFactor*r.cost {
-		return r.saveBlocks(ctx, r.status.Blocks.To, r.status.Blocks.To, blocksTime)
+	if r.Scheduled && r.start.Sub(r.newest.time) < max(r.Interval, costFactor*r.cost) {
+		return r.saveBlocks(ctx, r.status.Blocks.To, blocksTime)
 	}
+	// Another node may have saved a state while a slow store delayed this run. The export is at least as high as that
+	// state, so it must not get an earlier time, or a restore would ask which of the two is right (F8).
+	r.start = time.Now()
 	export, err := openState(ctx, r.Node)
 	if err != nil {
 		return err
@@ -165,17 +175,16 @@ func (r *run) save(ctx context.Context, states []stateFile) error {
 	// The blocks come first: without those just below it, a state leads to no older block. But after their failure the
 	// state is still worth more than they are.
 	h := export.Header().To
-	err = r.saveBlocks(ctx, h, h, blocksTime)
+	err = r.saveBlocks(ctx, h, blocksTime)
 	if err = errors.Join(err, r.saveState(ctx, export)); err == nil && r.Recheck {
-		return r.saveBlocks(ctx, h, h, 1<<63-1)
+		return r.saveBlocks(ctx, h, 1<<63-1)
 	}
 	return err
 }
 
-// saveBlocks looks for the blocks up to the height top in the store, the newest first. Of those that are missing it
-// saves the ones up to the height own, and those between saved ones: a leader has lacked them, and the next leader may
-// lose them before its turn. It ends at a missing block that the node lacks too, or after a time.
-func (r *run) saveBlocks(ctx context.Context, top, own block.Height, limit time.Duration) error {
+// saveBlocks saves the blocks up to top that the store lacks, highest first. It stops at a missing block that the node
+// lacks too, or when the time limit has passed. Two nodes may save the same blocks, which is harmless.
+func (r *run) saveBlocks(ctx context.Context, top block.Height, limit time.Duration) error {
 	listed := map[block.Height]bool{}
 	for began := time.Now(); time.Since(began) < limit; {
 		gap, found := r.saved.highestGap(api.HeightRange{From: 1, To: top})
@@ -191,8 +200,6 @@ func (r *run) saveBlocks(ctx context.Context, top, own block.Height, limit time.
 			err = r.readGroup(ctx, group, top)
 		case gap.To < gap.From:
 			return nil
-		case gap.To > own && !r.saved.surround(gap):
-			top = max(own, gap.From-1)
 		default:
 			err = r.saveSegment(ctx, gap)
 		}
@@ -355,11 +362,13 @@ func (r *run) thin(ctx context.Context, states []stateFile) {
 		if s == r.newest || slices.Contains(stay, s) {
 			continue
 		}
-		if err := r.Store.Delete(ctx, s.name); err != nil {
-			r.result.Warnings = append(r.result.Warnings, "old states are not deleted: "+errorText(err))
+		switch err := r.Store.Delete(ctx, s.name); {
+		case err == nil:
+			r.result.Removed = append(r.result.Removed, s.name)
+		case !errors.Is(err, fs.ErrNotExist): // another node may have deleted it first
+			r.result.Warnings = append(r.result.Warnings, "old states cannot be deleted: "+errorText(err))
 			return
 		}
-		r.result.Removed = append(r.result.Removed, s.name)
 	}
 }
 

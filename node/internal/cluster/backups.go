@@ -59,6 +59,9 @@ func (b *Backups) Expect(on bool) {
 	}
 }
 
+// Expected reports whether backups are made.
+func (b *Backups) Expected() bool { return b.expected.Load() != nil }
+
 // Record returns the record. The caller must not change its list.
 func (b *Backups) Record() api.BackupRecord { return *b.record.Load() }
 
@@ -106,7 +109,7 @@ func (b *Backups) Awaited() (block.Height, bool) {
 	return 1, true
 }
 
-// Problems returns a problem if the last run has failed, or the newest backup is old.
+// Problems returns a problem if the last run failed or could not delete old states, or if the latest backup is old.
 func (b *Backups) Problems(now time.Time) []api.Problem {
 	since, r := b.expected.Load(), b.Record()
 	if signed, _ := b.cfg.Store.SignerRecord(); since == nil || signed == 0 && r.Error == "" {
@@ -120,6 +123,10 @@ func (b *Backups) Problems(now time.Time) []api.Problem {
 		p = health.NewProblem(api.ReasonBackup, "the newest backup that it knows of is %s old", health.Length(age))
 	case r.State == "" && now.Sub(*since) > backupOld:
 		p = health.NewProblem(api.ReasonBackup, "backup.to is set, but it knows of no backup")
+	case r.Warning != "":
+		p = health.NewProblem(api.ReasonBackup, "%s", r.Warning)
+		p.Next = "Allow the nodes to delete files in the backup store, and protect it with versioning or snapshots " +
+			"instead. Until then the store grows with every state, and a restore takes longer."
 	default:
 		return nil
 	}

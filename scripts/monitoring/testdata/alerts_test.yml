@@ -192,13 +192,27 @@ tests:
     input_series:
       - {series: 'baton_backup_timestamp_seconds{job="baton", instance="a"}', values: '0x280'}
       - {series: 'baton_backup_timestamp_seconds{job="baton", instance="b"}', values: '3600x210 12600x70'}
+      - {series: 'baton_backup_configured{job="baton", instance="a"}', values: '0x280'}
+      - {series: 'baton_backup_configured{job="baton", instance="b"}', values: '1x280'}
     alert_rule_test:
       - {alertname: BatonBackupOld, eval_time: 2h}
       - alertname: BatonBackupOld
         eval_time: 3h
         exp_alerts:
-          - exp_labels: {job: baton, severity: warning}
+          - exp_labels: {job: baton, severity: critical}
             exp_annotations:
               summary: "baton has no good backup of the last hour"
-              description: "Read `journalctl -u baton-backup`, or set up backups: see BACKUP.md."
+              description: "Read `journalctl -u baton-backup` on the nodes."
       - {alertname: BatonBackupOld, eval_time: 4h}
+  - interval: 1m
+    input_series:
+      - {series: 'baton_backup_timestamp_seconds{job="baton", instance="a"}', values: '0x180'}
+      - {series: 'baton_backup_configured{job="baton", instance="a"}', values: '0x180'}
+    alert_rule_test:
+      - alertname: BatonBackupOld
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {job: baton, severity: warning}
+            exp_annotations:
+              summary: "baton makes no backups"
+              description: "Set up backups: see BACKUP.md."
