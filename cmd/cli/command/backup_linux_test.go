@@ -352,3 +352,17 @@ func TestBackupWithoutTheLeadersVolume(t *testing.T) {
 	until(t, s.on(2, "backup --scheduled --interval 0s"), "nothing is due", "exit 0")
 	clitest.MustHave(t, s.good(s.verify()...), "the state of block 1, and the blocks from 1 on")
 }
+
+// Any access to a hung NFS mount blocks. Mounting needs root, so a missing directory shows
+// whether the command accesses the store.
+func TestConfigCheckDoesNotAccessTheStore(t *testing.T) {
+	s := newSite(t, 1)
+	check := s.on(0, "config check --local")
+	volume := t.TempDir()
+	s.set(0, "backup.to", volume)
+	present := s.good(check...)
+	s.must(os.Remove(volume))
+	if missing := s.good(check...); missing != present {
+		t.Errorf("the output depends on the store:\n%s\n%s", present, missing)
+	}
+}

@@ -79,10 +79,9 @@ func (b *Binary) configWarnings(n *config.Node) []string {
 			}
 		}
 	}
+	// The store itself is not checked, because any access to a hung NFS mount blocks. A backup run reports its errors.
 	if b := n.Config.Backup; (b.To == "") != (b.Recipient == "") {
 		warnings = append(warnings, "no backup is made without both backup.to and backup.recipient")
-	} else if _, err := os.Stat(n.Config.Resolve(b.To)); err != nil && !settings.IsBucketURL(b.To) {
-		warnings = append(warnings, "backup.to: "+err.Error())
 	}
 	for _, path := range n.Config.Files() {
 		if s := n.Config.Service(); s.Unit != "" && host.Below(path, s.CredentialsDir()) {
