@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/iotest"
 	"time"
@@ -382,6 +383,19 @@ func TestDir(t *testing.T) {
 	}
 	if _, err := dir.Open(ctx, "a/c"); err == nil {
 		t.Error("a file with other bytes stays")
+	}
+}
+
+func TestDirFollowsTheUmask(t *testing.T) {
+	dir := Dir(t.TempDir())
+	defer syscall.Umask(syscall.Umask(0o027)) // no test of this package is parallel
+	must(t, dir.Put(t.Context(), "a/b", strings.NewReader("x")))
+	for name, want := range map[string]fs.FileMode{"a": 0o750, "a/b": 0o640} {
+		info, err := os.Stat(dir.path(name))
+		must(t, err)
+		if got := info.Mode().Perm(); got != want {
+			t.Errorf("%s has the mode %v, want %v", name, got, want)
+		}
 	}
 }
 

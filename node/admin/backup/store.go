@@ -3,6 +3,7 @@ package backup
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -60,7 +61,7 @@ const (
 )
 
 // Dir is a [Store] in a directory. The directory is never created, because if it is missing, its volume may not be
-// mounted.
+// mounted. The files are encrypted, so their permissions are left to the umask.
 type Dir string
 
 func (d Dir) path(name string) string { return filepath.Join(string(d), filepath.FromSlash(name)) }
@@ -92,11 +93,11 @@ func (d Dir) Put(_ context.Context, name string, r io.Reader) error {
 		return err
 	}
 	dir := d.path(path.Dir(name))
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return err
 	}
 	removeAbandoned(dir)
-	f, err := os.CreateTemp(dir, "*"+partSuffix)
+	f, err := os.OpenFile(filepath.Join(dir, rand.Text()+partSuffix), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
 	if err != nil {
 		return err
 	}
