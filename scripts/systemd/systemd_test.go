@@ -31,23 +31,30 @@ func findTool(t *testing.T, name string) string {
 }
 
 func TestVerify(t *testing.T) {
-	analyze, path := findTool(t, "systemd-analyze"), filepath.Join(t.TempDir(), "baton.service")
-	// The program is not installed here.
-	unit := strings.ReplaceAll(read(t, "baton.service"), "/usr/bin/baton ", "/bin/true ")
-	if err := os.WriteFile(path, []byte(unit), 0o600); err != nil {
-		t.Fatal(err)
+	analyze, dir := findTool(t, "systemd-analyze"), t.TempDir()
+	args := []string{"verify", "--man=no"}
+	for _, name := range []string{"baton.service", "baton-backup.service", "baton-backup.timer"} {
+		// The program is not installed here.
+		unit := strings.ReplaceAll(read(t, name), "/usr/bin/baton ", "/bin/true ")
+		path := filepath.Join(dir, name)
+		if err := os.WriteFile(path, []byte(unit), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		args = append(args, path)
 	}
-	out, err := exec.CommandContext(t.Context(), analyze, "verify", "--man=no", path).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), analyze, args...).CombinedOutput()
 	if err != nil || len(out) > 0 {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
 
-// systemd rates the exposure of the unit with at most 2.0 of 10.
+// The thresholds are systemd's exposure levels, from 0 to 100. The backup runs as root and must see its store.
 func TestSecurity(t *testing.T) {
-	out, err := exec.CommandContext(t.Context(), findTool(t, "systemd-analyze"), "security", "--offline=true",
-		"--no-pager", "--threshold=20", "baton.service").CombinedOutput()
-	if err != nil {
-		t.Errorf("%v\n%s", err, out)
+	for unit, threshold := range map[string]string{"baton.service": "20", "baton-backup.service": "30"} {
+		out, err := exec.CommandContext(t.Context(), findTool(t, "systemd-analyze"), "security", "--offline=true",
+			"--no-pager", "--threshold="+threshold, unit).CombinedOutput()
+		if err != nil {
+			t.Errorf("%s: %v\n%s", unit, err, out)
+		}
 	}
 }
