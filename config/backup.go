@@ -48,7 +48,8 @@ func NewBackupKey(source block.Hash) (data []byte, recipient string) {
 	key, err := age.GenerateX25519Identity()
 	invariant(err == nil, "backup key: %v", err)
 	recipient = key.Recipient().String()
-	return fmt.Appendf(nil, "%s%s\n# recipient: %s\n%s\n", genesisComment, source, recipient, key), recipient
+	const format = "%s%s\n# recipient: %s\n# Keep the whole file: a restore also needs its first line.\n%s\n"
+	return fmt.Appendf(nil, format, genesisComment, source, recipient, key), recipient
 }
 
 // LoadBackupKey is [Program.LoadKey] for a file of [NewBackupKey].
@@ -60,10 +61,16 @@ func decodeBackupKey(data []byte) (key BackupKey, err error) {
 	if identities, err := age.ParseIdentities(bytes.NewReader(data)); err == nil { // err may quote the file
 		key.Identity, _ = identities[0].(*age.X25519Identity)
 	}
+	if key.Identity == nil {
+		return key, errors.New("not a file of `key backup`: it contains no valid line AGE-SECRET-KEY-...")
+	}
+	// The hash must come from the operator. Anyone who can write to the backup store could forge the one in there.
 	_, rest, _ := strings.Cut(string(data), genesisComment)
 	line, _, _ := strings.Cut(rest, "\n")
-	if key.Source, err = block.ParseHash(strings.TrimSpace(line)); err != nil || key.Identity == nil {
-		return key, errors.New("not a whole file of `key backup`")
+	if key.Source, err = block.ParseHash(strings.TrimSpace(line)); err != nil {
+		return key, fmt.Errorf("the line %q is missing or invalid: to recreate it, run `key backup --genesis "+
+			"genesis.json --out other.key` with your own copy of the chain's genesis.json, and copy the first line of "+
+			"other.key into this file", genesisComment+"HASH")
 	}
 	return key, nil
 }

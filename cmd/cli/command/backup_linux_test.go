@@ -366,3 +366,23 @@ func TestConfigCheckDoesNotAccessTheStore(t *testing.T) {
 		t.Errorf("the output depends on the store:\n%s\n%s", present, missing)
 	}
 }
+
+func TestSecretLineOfTheBackupKey(t *testing.T) {
+	s := newSite(t, 1)
+	want, err := s.program.LoadBackupKey(s.key)
+	s.must(err)
+	secret := want.Identity.String() + "\n"
+	s.must(os.WriteFile(s.key, []byte(secret), 0o600))
+	clitest.MustHave(t, s.fails(s.verify()...), "key backup --genesis genesis.json", "first line")
+
+	other := filepath.Join(t.TempDir(), "other.key")
+	s.good("key", "backup", "--genesis", s.dir+"/genesis.json", "--out", other)
+	data, err := os.ReadFile(other)
+	s.must(err)
+	first, _, _ := strings.Cut(string(data), "\n")
+	s.must(os.WriteFile(s.key, []byte(secret+first), 0o600))
+	got, err := s.program.LoadBackupKey(s.key)
+	if err != nil || got.Source != want.Source || got.Identity.String() != want.Identity.String() {
+		t.Errorf("the repaired key differs from the original: %v", err)
+	}
+}
