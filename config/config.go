@@ -198,7 +198,8 @@ type Upgrade struct {
 // ObjectStore is the object_store section: a store with the S3 API. Missing values come from the standard AWS
 // environment.
 type ObjectStore struct {
-	// Endpoint is the URL of the store. The default scheme is https, and the default store is Amazon S3.
+	// Endpoint is the URL of the store. The default scheme is https, and the default store is Amazon S3. If the host
+	// begins with the bucket, as in BUCKET.s3.example.com, requests use virtual-hosted addressing.
 	Endpoint string `json:"endpoint"`
 	// Region is the region of the bucket.
 	Region string `json:"region"`

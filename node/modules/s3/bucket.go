@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
-	"time"
 
 	"github.com/minio/minio-go/v7"
 
@@ -28,10 +28,10 @@ type Bucket struct {
 
 // Open returns the bucket of s3://BUCKET/PREFIX. It sends no request.
 func Open(url string, o Options) (*Bucket, error) {
-	return open(url, o, idleTimeout, partBytes)
+	return open(url, o, newTransport(o.CA, idleTimeout), partBytes)
 }
 
-func open(url string, o Options, idle time.Duration, partBytes int64) (*Bucket, error) {
+func open(url string, o Options, transport http.RoundTripper, partBytes int64) (*Bucket, error) {
 	bucket, prefix, err := parseURL(url)
 	if err != nil {
 		return nil, err
@@ -47,8 +47,13 @@ func open(url string, o Options, idle time.Duration, partBytes int64) (*Bucket, 
 	if err != nil {
 		return nil, err
 	}
+	lookup := minio.BucketLookupAuto
+	// An endpoint such as BUCKET.s3.example.com selects virtual-hosted addressing. The client adds the bucket again.
+	if service, ok := strings.CutPrefix(host, bucket+"."); ok && o.Endpoint != "" {
+		host, lookup = service, minio.BucketLookupDNS
+	}
 	api, err := minio.NewCore(host, &minio.Options{
-		Creds: creds, Secure: secure, Region: o.region(), Transport: newTransport(o.CA, idle),
+		Creds: creds, Secure: secure, Region: o.region(), Transport: transport, BucketLookup: lookup,
 		UploadLimits: &minio.UploadLimits{MinPartSize: min(partBytes, 5<<20)},
 	})
 	if err != nil {

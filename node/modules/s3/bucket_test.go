@@ -187,7 +187,7 @@ func start(t *testing.T, s *store, idle time.Duration) *Bucket {
 	t.Cleanup(server.Close)
 	o := Options{Endpoint: server.URL, AccessKey: "me", SecretKey: "s", CA: x509.NewCertPool()}
 	o.CA.AddCert(server.Certificate())
-	b, err := open("s3://bucket/some/where", o, idle, 1000)
+	b, err := open("s3://bucket/some/where", o, newTransport(o.CA, idle), 1000)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -523,5 +523,34 @@ func TestOptions(t *testing.T) {
 	}
 	if _, err := Open("s3://bucket", Options{Region: "x/y"}); err == nil {
 		t.Error("a region with a slash")
+	}
+}
+
+// requestLog is a transport that records the location of the last request, and denies access.
+type requestLog struct{ location string }
+
+func (l *requestLog) RoundTrip(r *http.Request) (*http.Response, error) {
+	l.location = r.URL.Host + r.URL.Path
+	w := httptest.NewRecorder()
+	answer(w, http.StatusForbidden, "AccessDenied")
+	return w.Result(), nil
+}
+
+func TestAddressingStyle(t *testing.T) {
+	for endpoint, want := range map[string]string{
+		"s3.example.com":                    "s3.example.com/bucket/chain/file",
+		"buckets.example.com":               "buckets.example.com/bucket/chain/file",
+		"bucket.s3.example.com":             "bucket.s3.example.com/chain/file",
+		"http://bucket.s3.example.com:9000": "bucket.s3.example.com:9000/chain/file",
+	} {
+		var requests requestLog
+		o := Options{Endpoint: endpoint, AccessKey: "me", SecretKey: "s"}
+		b, err := open("s3://bucket/chain", o, &requests, partBytes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := b.Open(t.Context(), "file"); err == nil || requests.location != want {
+			t.Errorf("%s: the request went to %s, want %s: %v", endpoint, requests.location, want, err)
+		}
 	}
 }
