@@ -23,6 +23,7 @@ func NodeConfig(files *Node) node.Config {
 	cfg.ProcessorKeyFrom = files.ProcessorKeyFrom
 	cfg.UpgradeTo = c.Upgrade.To
 	cfg.BackedUp = c.Backup.To != ""
+	cfg.BackupRecipient = c.Backup.Recipient
 	cfg.LeadLast = c.Lead == LeadLast
 	cfg.AppSection, cfg.AppKey = json.RawMessage(c.App), files.AppKey
 	cfg.Sections = c.Sections()

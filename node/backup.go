@@ -17,6 +17,11 @@ const maxBackupClockOffset = 30 * time.Second
 // SetBackedUp changes Config.BackedUp.
 func (n *Node) SetBackedUp(on bool) { n.backups.Expect(on) }
 
+// SetBackupRecipient changes Config.BackupRecipient.
+func (n *Node) SetBackupRecipient(recipient string) {
+	n.backupKey.Store(new(api.BackupKeyID(recipient)))
+}
+
 // BackupStatus implements server.Backups.
 func (n *Node) BackupStatus(context.Context) (api.BackupStatus, error) {
 	offset, _ := n.clocks.Offset()

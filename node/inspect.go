@@ -65,6 +65,7 @@ func (p *peerHandler) Inspect(ctx context.Context, topic api.Topic) (any, error)
 
 func (n *Node) checkup(ctx context.Context) api.Checkup {
 	c := api.Checkup{Paths: n.prober.Paths(ctx), ElectionTimeoutMs: n.examiner.ElectionTimeout.Milliseconds()}
+	c.BackupKey = *n.backupKey.Load()
 	health.MeasureFsync(n.cfg.Machine.Disk, n.cfg.DataDir, &c)
 	if offset, known := n.clocks.Offset(); known && n.raft.Status().Cfg.Version.Ver > 0 {
 		c.ClockOffsetMs = new(offset.Milliseconds())

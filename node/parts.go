@@ -40,6 +40,7 @@ func (n *Node) makeParts() (err error) {
 		ID: cfg.ID, MetaDir: cfg.MetaDir, Disk: cfg.Machine.Disk, Store: n.store, Monitor: b.Monitor,
 	})
 	n.backups.Expect(cfg.BackedUp)
+	n.SetBackupRecipient(cfg.BackupRecipient)
 	if err := n.makeEngine(); err != nil {
 		return b.DirError(err)
 	}

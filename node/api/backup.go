@@ -1,6 +1,7 @@
 package api
 
 import (
+	"crypto/sha256"
 	"fmt"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -22,6 +23,16 @@ func (b Backup) String() string {
 		return fmt.Sprintf("the state of block %d, without older blocks", b.Height)
 	}
 	return fmt.Sprintf("the state of block %d, and the blocks from %d on", b.Height, b.From)
+}
+
+// BackupKeyID returns the short hash that identifies a backup.recipient without revealing it, or "" for no recipient.
+// It is the last part of a prefix's name in the backup store.
+func BackupKeyID(recipient string) string {
+	if recipient == "" {
+		return ""
+	}
+	sum := sha256.Sum256([]byte(recipient))
+	return fmt.Sprintf("%x", sum[:4])
 }
 
 // HeightRange has the heights from From to To. Both are included.

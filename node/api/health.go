@@ -144,6 +144,8 @@ type Checkup struct {
 	// ElectionTimeoutMs is the shortest election timeout of the node's config.
 	ElectionTimeoutMs int64  `json:"election_timeout_ms"`
 	Paths             []Path `json:"paths"`
+	// BackupKey is the [BackupKeyID] of the node's backup.recipient.
+	BackupKey string `json:"backup_key,omitempty"`
 }
 
 // Path is the network from the node of a [Checkup] to another one.

@@ -16,7 +16,9 @@ import (
 	"testing/iotest"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/admin/backup"
 	"github.com/baton-ha/baton/node/api"
@@ -385,4 +387,22 @@ func TestSecretLineOfTheBackupKey(t *testing.T) {
 	if err != nil || got.Source != want.Source || got.Identity.String() != want.Identity.String() {
 		t.Errorf("the repaired key differs from the original: %v", err)
 	}
+}
+
+func TestDoctorComparesRecipients(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 2)
+	_, other := config.NewBackupKey(block.Hash{})
+	s.set(1, "backup.recipient", other)
+	s.start()
+	const finding = "backup.recipient differs"
+	until(t, s.on(0, "doctor"), "node2 backup", finding, api.BackupKeyID(other))
+	s.set(1, "backup.recipient", s.recipient)
+	s.good(s.on(1, "reload")...)
+	eventually(t, "doctor finds equal recipients", func() bool {
+		_, stdout, _ := clitest.Run(t, s.program, s.on(0, "doctor")...)
+		return strings.Contains(stdout, "node2 disk") && !strings.Contains(stdout, finding)
+	})
 }

@@ -3,7 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"fmt"
 	"path"
 	"regexp"
@@ -43,17 +42,12 @@ func Split(location string) (store, name string) {
 }
 
 func prefixOf(cluster block.Hash, recipient string) string {
-	return fmt.Sprintf("%d-%x-%s", recovery.FormedIn(cluster), cluster[:4], keyID(recipient))
+	return fmt.Sprintf("%d-%x-%s", recovery.FormedIn(cluster), cluster[:4], api.BackupKeyID(recipient))
 }
 
 // comparePrefixes orders prefixes by the term with which they begin. It has no padding, so the longer one is greater.
 func comparePrefixes(a, b string) int {
 	return cmp.Or(cmp.Compare(strings.Index(a, "-"), strings.Index(b, "-")), strings.Compare(a, b))
-}
-
-func keyID(recipient string) string {
-	sum := sha256.Sum256([]byte(recipient))
-	return fmt.Sprintf("%x", sum[:4])
 }
 
 func parseHeight(digits string) block.Height {

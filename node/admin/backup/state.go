@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
 )
@@ -31,7 +32,7 @@ type Key struct {
 }
 
 func (k Key) opens(prefix string) bool {
-	return strings.HasSuffix(prefix, keyID(k.Identity.Recipient().String()))
+	return strings.HasSuffix(prefix, api.BackupKeyID(k.Identity.Recipient().String()))
 }
 
 // Trust has what [Survey.Open] judges a state by.

@@ -141,6 +141,7 @@ func (d *Diagnosis) checkCluster(ctx context.Context, n *operator.Node, files *c
 		default:
 			d.addDisk(a.ID, a.Value)
 			d.addClock(a.ID, a.Value)
+			d.addRecipient(a.ID, a.Value, files.Config)
 			for _, path := range a.Value.Paths {
 				if path.To != stopped {
 					d.addPath(a.ID, path)
@@ -167,6 +168,15 @@ func (d *Diagnosis) checkBackups(ctx context.Context, n *operator.Node) {
 		}
 	}
 	d.add(api.LevelOK, "backup", "%s", cmp.Or(health.BackupText(c), "there is none yet: see BACKUP.md"))
+}
+
+// addRecipient warns if a running node has another backup.recipient than the local config file.
+func (d *Diagnosis) addRecipient(id string, c *api.Checkup, local *config.Config) {
+	if want := api.BackupKeyID(local.Backup.Recipient); c.BackupKey != want {
+		d.add(api.LevelWarning, id+" backup", "backup.recipient differs from the config file of %s (key %s, here %s): "+
+			"set the same recipient on all nodes, and run `baton reload` on each", local.ID, cmp.Or(c.BackupKey, "none"),
+			cmp.Or(want, "none"))
+	}
 }
 
 func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }

@@ -126,6 +126,9 @@ func (r *Reloader) applyToProcessor(n *node.Node, d *difference, next *config.No
 	if d.take("backup.to") {
 		n.SetBackedUp(cfg.BackedUp)
 	}
+	if d.take("backup.recipient") {
+		n.SetBackupRecipient(cfg.BackupRecipient)
+	}
 	if d.take("upgrade.to") {
 		n.SetUpgradeTo(cfg.UpgradeTo)
 	}
