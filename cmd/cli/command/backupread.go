@@ -2,6 +2,7 @@ package command
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -31,6 +32,8 @@ import (
 type storeFlags struct {
 	program       *Program
 	from, keyFile string
+	// blocksOnly skips the survey of the states if from names a prefix.
+	blocksOnly bool
 
 	// read sets these.
 	key         backup.Key
@@ -61,11 +64,19 @@ func (f *storeFlags) read(cmd *cobra.Command, use func() error) error {
 	if err != nil {
 		return err
 	}
-	if f.survey, err = backup.NewSurvey(cmd.Context(), store, key.Source); err != nil {
-		return err
+	if f.blocksOnly && f.name != "" {
+		f.survey = backup.EmptySurvey(store)
+	} else {
+		f.survey, err = backup.NewSurvey(cmd.Context(), store, key.Source)
 	}
-	err = use()
-	f.program.warn(cmd, slices.Concat(f.survey.Warnings, f.survey.Faults))
+	if err == nil {
+		err = use()
+		f.program.warn(cmd, slices.Concat(f.survey.Warnings, f.survey.Faults))
+	}
+	if errors.Is(err, backup.ErrUnreadable) {
+		return fmt.Errorf("%w; delete nothing, and try again when the store works (BACKUP.md, \"If the store "+
+			"cannot be read\")", err)
+	}
 	if doubt, ok := errors.AsType[*backup.ChoiceError](err); ok {
 		for _, c := range doubt.Choices {
 			cmd.PrintErrf("%s  %s\n", f.location(c.Name), c.Text)
@@ -115,7 +126,7 @@ func (v *verifiedState) String() string {
 
 // install chooses the state, judges it, and installs it in a temporary directory below scratch. It writes the archive
 // of the state to archive. use gets the installed state.
-func (f *stateFlags) install(ctx context.Context, acceptRevoked bool, scratch string, archive io.Writer,
+func (f *stateFlags) install(ctx context.Context, force []string, scratch string, archive io.Writer,
 	use func(*verifiedState, *chain.State) error,
 ) (err error) {
 	p := f.program
@@ -128,7 +139,8 @@ func (f *stateFlags) install(ctx context.Context, acceptRevoked bool, scratch st
 		return err
 	}
 	state, err := f.survey.Open(ctx, name, backup.Trust{
-		Key: f.key, Apps: p.Apps, Modules: p.Modules, Rotations: known, AcceptRevoked: acceptRevoked,
+		Key: f.key, Apps: p.Apps, Modules: p.Modules, Rotations: known,
+		AcceptRevoked: slices.Contains(force, "key"), AcceptUnread: slices.Contains(force, "unread"),
 	})
 	if errors.Is(err, backup.ErrRevoked) {
 		err = fmt.Errorf("%w, so a thief may have made it (only `restore --force key` takes such a state)", err)
@@ -197,7 +209,7 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 				}
 				return output.Result(cmd, f.asJSON, v, "%s", v)
 			}
-			return f.read(cmd, func() error { return f.install(cmd.Context(), false, "", io.Discard, verify) })
+			return f.read(cmd, func() error { return f.install(cmd.Context(), nil, "", io.Discard, verify) })
 		},
 	}
 	f.add(cmd, p)
@@ -205,12 +217,12 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 }
 
 func newBackupBlocksCmd(p *Program) *cobra.Command {
-	var f storeFlags
+	f := storeFlags{blocksOnly: true}
 	cmd := &cobra.Command{
 		Use: "blocks --from PREFIX --key FILE", Short: "Write the old blocks of a backup to stdout", Args: cobra.NoArgs,
 		Long: "blocks decrypts the blocks and events of one prefix, for `baton block import` on a node of a\n" +
 			"restored cluster. Pipe them into `ssh root@NODE baton block import --in -`, so the backup key stays\n" +
-			"off the nodes. It names damaged files, and goes on.\n\n" +
+			"off the nodes. It names corrupt files and continues, but stops if the store cannot be read.\n\n" +
 			storeHelp,
 		Example: "  baton backup blocks --from PREFIX --key backup.key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -220,10 +232,8 @@ func newBackupBlocksCmd(p *Program) *cobra.Command {
 					return err
 				}
 				out := bufio.NewWriter(cmd.OutOrStdout())
-				if err := f.survey.WriteHistory(cmd.Context(), out, prefix, f.key); err != nil {
-					return err
-				}
-				return out.Flush()
+				err = f.survey.WriteHistory(cmd.Context(), out, prefix, f.key)
+				return cmp.Or(err, out.Flush()) // the blocks before a failure are worth importing
 			})
 		},
 	}

@@ -65,8 +65,8 @@ func newRestoreCmd(p *Program) *cobra.Command {
 				return errors.New("--hosts is empty: name the address of each new machine")
 			}
 			for _, name := range f.force {
-				if name != "listener" && name != "key" {
-					return fmt.Errorf("--force is %.32q: want listener or key", name)
+				if name != "listener" && name != "key" && name != "unread" {
+					return fmt.Errorf("--force is %.32q: want listener, key or unread", name)
 				}
 			}
 			if err := os.Mkdir(f.out, 0o700); err != nil {
@@ -84,7 +84,7 @@ func newRestoreCmd(p *Program) *cobra.Command {
 		"addresses of the new machines, for node1, node2 ... (required)"+natHelp)
 	flagset.RequireString(cmd, &f.out, "out", "directory to create (required)")
 	cmd.Flags().StringSliceVar(&f.force, "force", nil,
-		"refusals to overrule, as their messages name them: listener, key")
+		"refusals to overrule, as BACKUP.md describes them: listener, key, unread")
 	return cmd
 }
 
@@ -120,7 +120,7 @@ func (f *restoreFlags) write(ctx context.Context, res *restoreResult) error {
 	if err != nil {
 		return err
 	}
-	err = f.install(ctx, slices.Contains(f.force, "key"), f.out, file, func(v *verifiedState, _ *chain.State) error {
+	err = f.install(ctx, f.force, f.out, file, func(v *verifiedState, _ *chain.State) error {
 		res.Backup = v
 		return nil
 	})

@@ -14,9 +14,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"filippo.io/age"
@@ -104,11 +106,50 @@ func TestOrderOfPrefixes(t *testing.T) {
 	}
 }
 
+// distant is a store that takes a second to open a file, and in which one file has just been deleted.
+type distant struct {
+	*namesOnly
+	deleted string
+}
+
+func (d distant) Open(ctx context.Context, name string) (io.ReadCloser, error) {
+	<-time.After(time.Second)
+	if name == d.deleted {
+		return nil, fs.ErrNotExist
+	}
+	return d.namesOnly.Open(ctx, name)
+}
+
+func TestSurveyReadsAllHeadsConcurrently(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const prefix, rounds = "0-0123abcd-4567cdef", 10
+		const states = rounds * concurrentReads
+		start := time.Now()
+		store := distant{newNamesOnly(), newStateFile(prefix, 7, start, "node1").name}
+		store.dirs[""] = []string{prefix}
+		for h := range block.Height(states) {
+			name := newStateFile(prefix, h, start, "node1").name
+			store.add(name)
+			different := slices.Concat(make([]byte, 2*block.HashBytes), []byte(name))
+			store.content[name] = appendSection([]byte(magic), different)
+		}
+		survey, err := NewSurvey(t.Context(), store, block.Hash{})
+		must(t, err)
+		if took := time.Since(start); took != rounds*time.Second || len(survey.heads) != states-1 {
+			t.Errorf("read %d heads in %v", len(survey.heads), took)
+		}
+		if len(survey.Faults) > 0 || len(survey.unread) > 0 {
+			t.Errorf("the deleted state is reported: %q, %v", survey.Faults, survey.unread)
+		}
+	})
+}
+
 // namesOnly is a store with the names of files, and with the content of those that a run has written.
 type namesOnly struct {
 	dirs      map[string][]string
 	content   map[string][]byte
 	requests  int
+	opening   sync.Mutex // a survey opens files concurrently
 	deleteErr error
 }
 
@@ -133,6 +174,8 @@ func (p *namesOnly) Put(_ context.Context, name string, r io.Reader) (err error)
 }
 
 func (p *namesOnly) Open(_ context.Context, name string) (io.ReadCloser, error) {
+	p.opening.Lock()
+	defer p.opening.Unlock()
 	p.requests++
 	return io.NopCloser(bytes.NewReader(p.content[name])), nil
 }

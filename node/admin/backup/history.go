@@ -16,20 +16,22 @@ import (
 
 // WriteHistory writes the blocks of all segments of a prefix to w, as one history of package archive. The segments may
 // overlap. The reader takes those blocks whose hashes lead to its own, so no segment can hide another one.
+// After [ErrUnreadable], the history is complete up to the segment that could not be read.
 func (s *Survey) WriteHistory(ctx context.Context, w io.Writer, prefix string, key Key) error {
 	out, err := archive.NewHistoryWriter(w)
 	if err != nil {
 		return err
 	}
 	write := func(_ string, b archive.OldBlock) error { return out.Write(b) }
-	if err := s.readSegments(ctx, prefix, key, write); err != nil {
-		return err
+	err = s.readSegments(ctx, prefix, key, write)
+	if err == nil || errors.Is(err, ErrUnreadable) {
+		err = errors.Join(err, out.Close())
 	}
-	return out.Close()
+	return err
 }
 
-// readSegments calls each for the entries of all segments of a prefix, the highest segment first. It adds a segment
-// that it cannot read to the faults, and goes on.
+// readSegments calls each for the entries of all segments of a prefix, the highest segment first. It adds a corrupt
+// segment to the faults and continues, but it stops with ErrUnreadable if the store fails.
 func (s *Survey) readSegments(ctx context.Context, prefix string, key Key,
 	each func(segment string, b archive.OldBlock) error,
 ) error {
@@ -43,7 +45,7 @@ func (s *Survey) readSegments(ctx context.Context, prefix string, key Key,
 	for _, group := range groups {
 		segments, foreign, err := listSegments(ctx, s.store, prefix, group)
 		if err != nil {
-			s.fault(groupDir(prefix, group), err)
+			return unreadable(err)
 		}
 		s.foreign(foreign)
 		for _, segment := range segments {
@@ -54,6 +56,9 @@ func (s *Survey) readSegments(ctx context.Context, prefix string, key Key,
 			})
 			if err := cmp.Or(errEach, ctx.Err()); err != nil {
 				return err
+			}
+			if errors.Is(err, ErrUnreadable) {
+				return fmt.Errorf("%s: %w", segment.name, err)
 			}
 			if err != nil {
 				s.fault(segment.name, err)
@@ -66,6 +71,9 @@ func (s *Survey) readSegments(ctx context.Context, prefix string, key Key,
 // listGroups returns the first heights of the groups of a prefix, the highest one first.
 func (s *Survey) listGroups(ctx context.Context, prefix string) (groups []block.Height, err error) {
 	names, err := s.store.List(ctx, prefix+"/blocks")
+	if err != nil {
+		return nil, unreadable(err)
+	}
 	for _, name := range names {
 		h, _ := strconv.ParseUint(name, 10, 64) // the comparison fails after an error
 		if dir := prefix + "/blocks/" + name; dir == groupDir(prefix, block.Height(h)) {
@@ -76,20 +84,20 @@ func (s *Survey) listGroups(ctx context.Context, prefix string) (groups []block.
 	}
 	slices.Sort(groups)
 	slices.Reverse(groups)
-	return groups, err
+	return groups, nil
 }
 
 func (s *Survey) readSegment(ctx context.Context, name string, key Key, each func(archive.OldBlock) error) error {
-	file, err := s.store.Open(ctx, name)
+	file, err := openFile(ctx, s.store, name)
 	if err != nil {
 		return err
 	}
 	defer file.Close() //nolint:errcheck // only read from
 	plain, err := decrypt(file, key.Identity)
-	if err != nil {
-		return err
+	if err == nil {
+		err = archive.ReadHistory(plain, each)
 	}
-	return archive.ReadHistory(plain, each)
+	return file.explain(err)
 }
 
 // FollowHistory follows the hashes of the blocks and events in the segments, from an installed state downwards, as an
@@ -117,6 +125,9 @@ func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.Stat
 		}
 		return nil
 	})
+	if err != nil {
+		return 0, err // the segments that were not read are not missing
+	}
 	for segment, h := range unfit {
 		s.fault(segment, fmt.Errorf("its block %d is not of this history", h))
 	}
@@ -131,5 +142,5 @@ func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.Stat
 	if from == 1 && !events.IsZero() {
 		s.fault(prefix, errors.New("events of its blocks are missing"))
 	}
-	return from, err
+	return from, nil
 }

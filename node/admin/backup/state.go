@@ -45,6 +45,8 @@ type Trust struct {
 	Rotations []block.Rotation
 	// AcceptRevoked ignores all rotations but those of the state itself.
 	AcceptRevoked bool
+	// AcceptUnread ignores other states that the store cannot deliver, although they might revoke the signer.
+	AcceptUnread bool
 }
 
 // State is a state whose block and manifest are those of a processor of the chain. The caller must close it.
@@ -59,26 +61,33 @@ type State struct {
 	// Archive reads the block and the state, which only Install verifies. Either can be used once.
 	Archive io.Reader
 
+	file     *storedFile
 	executor *chain.Executor
 	signers  block.Signers
 }
 
-// Open opens a state and judges it (PROTOCOL F8). The error may be [ErrRevoked].
+// Open opens a state and judges it (PROTOCOL F8). The error may be [ErrRevoked] or [ErrUnreadable].
 func (s *Survey) Open(ctx context.Context, name string, t Trust) (*State, error) {
-	state, err := s.open(ctx, name, t)
-	if err == nil {
-		s.addAddresses(ctx, state, t)
+	if len(s.unread) > 0 && !t.AcceptUnread {
+		return nil, fmt.Errorf("%w (unread states: %d)", s.unread[0], len(s.unread))
 	}
-	return state, err
-}
-
-func (s *Survey) open(ctx context.Context, name string, t Trust) (*State, error) {
-	file, err := s.store.Open(ctx, name)
+	state, err := s.open(ctx, name, t)
 	if err != nil {
 		return nil, err
 	}
-	state := &State{Closer: file, Name: name}
-	err = state.read(file, t)
+	if err := s.addAddresses(ctx, state, t); err != nil {
+		return nil, errors.Join(err, state.Close())
+	}
+	return state, nil
+}
+
+func (s *Survey) open(ctx context.Context, name string, t Trust) (*State, error) {
+	file, err := openFile(ctx, s.store, name)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	state := &State{Closer: file, Name: name, file: file}
+	err = file.explain(state.read(file, t))
 	if err == nil && !t.AcceptRevoked {
 		err = s.checkSigner(state, t.Rotations)
 	}
@@ -204,13 +213,16 @@ func (s *State) checkRotations(other block.Signers, sameHistory bool) error {
 
 // addAddresses adds the addresses in the highest good state of each prefix to the origin of a state. Members may have
 // moved since, or the cluster of an earlier restore may run.
-func (s *Survey) addAddresses(ctx context.Context, to *State, t Trust) {
+func (s *Survey) addAddresses(ctx context.Context, to *State, t Trust) error {
 	for _, prefix := range s.Prefixes {
 		for _, file := range s.states[prefix] {
 			if file.name == to.Name || !t.Key.opens(prefix) {
 				break
 			}
 			other, err := s.open(ctx, file.name, t)
+			if errors.Is(err, ErrUnreadable) && !t.AcceptUnread {
+				return err
+			}
 			if err == nil {
 				to.Origin.Addresses = append(to.Origin.Addresses, other.Origin.Addresses...)
 				_ = other.Close() // only read from
@@ -220,6 +232,7 @@ func (s *Survey) addAddresses(ctx context.Context, to *State, t Trust) {
 	}
 	slices.Sort(to.Origin.Addresses)
 	to.Origin.Addresses = slices.Compact(to.Origin.Addresses)
+	return nil
 }
 
 // Install verifies the state by installing it in an empty block store, and returns it.
@@ -229,7 +242,7 @@ func (s *State) Install(ctx context.Context, store *blockstore.Store) (*chain.St
 		err = im.Read(ctx, s.Archive)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", s.Name, err)
+		return nil, fmt.Errorf("%s: %w", s.Name, s.file.explain(err))
 	}
 	st := im.State()
 	if !s.executor.CanExecute(st) {

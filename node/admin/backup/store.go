@@ -19,7 +19,7 @@ import (
 )
 
 // Store holds backup files. It is implemented by [Dir] and by the S3 bucket in node/modules/s3. File names are
-// slash-separated paths.
+// slash-separated paths. A Store is safe for concurrent use.
 type Store interface {
 	// List returns the names of the files and directories in a directory, without its own name, in any order. The top
 	// one is "". Another directory that does not exist is empty.
@@ -27,7 +27,7 @@ type Store interface {
 	// Put stores the data of r up to io.EOF. If the store or r fails, no file is left behind, unless only the
 	// store's final response was lost, in which case the file is complete.
 	Put(ctx context.Context, name string, r io.Reader) error
-	// Open returns a reader of a file, which the caller must close.
+	// Open returns a reader of a file, which the caller must close. A missing file gives [fs.ErrNotExist].
 	Open(ctx context.Context, name string) (io.ReadCloser, error)
 	// Delete removes a file.
 	Delete(ctx context.Context, name string) error

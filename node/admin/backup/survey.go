@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -15,13 +16,14 @@ import (
 type Survey struct {
 	// Prefixes are those that have a state, without those of other chains. The oldest cluster comes first.
 	Prefixes []string
-	// Faults name the files that are damaged or missing, or cannot be read. Warnings name those that do not belong to
-	// the chain's backups, and gaps that the nodes know of. Reading from the store adds to both.
+	// Faults name the files that are corrupt or missing. Warnings name the files that do not belong to the chain's
+	// backups, and gaps that the nodes know of. Reading from the store adds to both.
 	Faults, Warnings []string
 
 	store  Store
 	states map[string][]stateFile // by prefix, the highest one first
 	heads  []namedHead            // without those that equal the one before in their prefix
+	unread []error                // one ErrUnreadable for each state whose head is unknown
 }
 
 // namedHead is a head with the name of a state that has it.
@@ -31,34 +33,53 @@ type namedHead struct {
 }
 
 // NewSurvey reads the names and the heads of all states in a store. source is the hash of the content of the chain's
-// genesis file, see [Key].
+// genesis file, see [Key]. It returns [ErrUnreadable] if a directory cannot be listed. A head that cannot be read
+// makes [Survey.Open] fail instead.
 func NewSurvey(ctx context.Context, store Store, source block.Hash) (*Survey, error) {
 	names, err := store.List(ctx, "")
 	if err != nil {
-		return nil, err
+		return nil, unreadable(err)
 	}
-	s := &Survey{store: store, states: map[string][]stateFile{}}
+	s := EmptySurvey(store)
 	for _, prefix := range slices.SortedFunc(slices.Values(names), comparePrefixes) {
-		if prefixPattern.MatchString(prefix) && s.readPrefix(ctx, prefix, source) {
-			s.Prefixes = append(s.Prefixes, prefix)
+		if !prefixPattern.MatchString(prefix) {
+			continue
+		}
+		if err := s.readPrefix(ctx, prefix, source); err != nil {
+			return nil, err
 		}
 	}
-	return s, ctx.Err()
+	return s, nil
 }
 
-// readPrefix reports whether a prefix may have a state of the chain.
-func (s *Survey) readPrefix(ctx context.Context, prefix string, source block.Hash) bool {
-	states, foreign, err := listStates(ctx, s.store, prefix)
+// EmptySurvey returns a survey that has read nothing. That is enough for [Survey.WriteHistory], whose output is
+// verified by its reader, but not for choosing or opening a state.
+func EmptySurvey(store Store) *Survey {
+	return &Survey{store: store, states: map[string][]stateFile{}}
+}
+
+// readPrefix reads the heads of a prefix, and adds it to Prefixes if it may contain a state of the chain.
+func (s *Survey) readPrefix(ctx context.Context, prefix string, source block.Hash) error {
+	listed, foreign, err := listStates(ctx, s.store, prefix)
 	if err != nil {
-		s.fault(prefix, err)
-		return true
+		return unreadable(err)
 	}
 	s.foreign(foreign)
-	s.states[prefix] = states
+	heads, errs := readConcurrently(ctx, len(listed), func(i int) (head, error) {
+		return s.readHead(ctx, listed[i].name)
+	})
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	var states []stateFile
 	otherChain := 0
 	var last head
-	for _, state := range states {
-		switch h, err := s.readHead(ctx, state.name); {
+	for i, state := range listed {
+		switch h, err := heads[i], errs[i]; {
+		case errors.Is(err, fs.ErrNotExist) && i > 0:
+			continue // a node has thinned it out since the listing, which never happens to the highest state
+		case errors.Is(err, ErrUnreadable):
+			s.unread = append(s.unread, fmt.Errorf("%s: %w", state.name, err))
 		case err != nil:
 			s.fault(state.name, err)
 		case h.source != source:
@@ -67,21 +88,27 @@ func (s *Survey) readPrefix(ctx context.Context, prefix string, source block.Has
 			last = h
 			s.heads = append(s.heads, namedHead{h, state.name})
 		}
+		states = append(states, state)
 	}
+	s.states[prefix] = states
 	if otherChain > 0 {
 		s.Warnings = append(s.Warnings,
 			fmt.Sprintf("%s: %d of its %d states have another genesis file", prefix, otherChain, len(states)))
 	}
-	return otherChain < len(states)
+	if otherChain < len(states) {
+		s.Prefixes = append(s.Prefixes, prefix)
+	}
+	return nil
 }
 
 func (s *Survey) readHead(ctx context.Context, name string) (head, error) {
-	file, err := s.store.Open(ctx, name)
+	file, err := openFile(ctx, s.store, name)
 	if err != nil {
 		return head{}, err
 	}
 	defer file.Close() //nolint:errcheck // only read from
-	return readHead(file)
+	h, err := readHead(file)
+	return h, file.explain(err)
 }
 
 func (s *Survey) fault(name string, err error) {
@@ -122,16 +149,15 @@ func (s *Survey) Prefix(name string, key Key) (string, error) {
 	e := &ChoiceError{Cause: errors.New("each recovery, restore or new backup key has begun a prefix")}
 	var last time.Time
 	for _, prefix := range s.Prefixes {
-		if states := s.states[prefix]; len(states) > 0 && states[0].time.After(last) {
-			last = states[0].time
+		if highest := s.states[prefix][0]; highest.time.After(last) {
+			last = highest.time
 		}
 	}
 	for _, prefix := range s.Prefixes {
-		text := "it cannot be read"
-		if states := s.states[prefix]; len(states) > 0 {
-			if text = "up to " + states[0].String(); states[0].time.Equal(last) {
-				text += " (saved last)"
-			}
+		highest := s.states[prefix][0]
+		text := "up to " + highest.String()
+		if highest.time.Equal(last) {
+			text += " (saved last)"
 		}
 		if !key.opens(prefix) {
 			text += ", for another backup key"
@@ -171,7 +197,11 @@ func (s *Survey) State(name string, key Key) (string, error) {
 }
 
 // Others returns a [*ChoiceError] with the other states of the prefix of a name, or the cause if there are none.
+// It returns an [ErrUnreadable] unchanged, because that is no reason to choose another state.
 func (s *Survey) Others(name string, cause error) error {
+	if errors.Is(cause, ErrUnreadable) {
+		return cause
+	}
 	prefix := prefixIn(name)
 	e := &ChoiceError{Cause: cause}
 	for _, state := range s.states[prefix] {

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log"
 	"maps"
 	"net/http"
@@ -234,7 +235,7 @@ func TestObjects(t *testing.T) {
 	if names, err := b.List(t.Context(), "x"); err != nil || len(names) != 7 || names[0] != "0" {
 		t.Errorf("%q %v", names, err)
 	}
-	if _, err := read(t, b, "x/none"); !errors.Is(err, errChanged) {
+	if _, err := read(t, b, "x/none"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("deleted: %v", err)
 	}
 }

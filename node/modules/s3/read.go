@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
 
 	"github.com/minio/minio-go/v7"
@@ -13,7 +14,7 @@ import (
 // maxResumes is how often in a row a read resumes without receiving a byte.
 const maxResumes = 5
 
-var errChanged = errors.New("the object does not exist, or was replaced while it was read")
+var errChanged = errors.New("the object was deleted or replaced while it was read")
 
 // Open implements backup.Store.
 func (b *Bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
@@ -45,7 +46,10 @@ func (o *object) open() error {
 		}
 	}
 	body, info, header, err := o.bucket.api.GetObject(o.ctx, o.bucket.bucket, o.key, opts)
-	if status := statusOf(err); status == http.StatusNotFound || status == http.StatusPreconditionFailed {
+	switch status := statusOf(err); {
+	case status == http.StatusNotFound && o.etag == "":
+		return fs.ErrNotExist
+	case status == http.StatusNotFound || status == http.StatusPreconditionFailed:
 		return errChanged
 	}
 	if err != nil {

@@ -36,7 +36,7 @@ func newTransport(ca *x509.CertPool, idle time.Duration) http.RoundTripper {
 		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: ca},
 		TLSHandshakeTimeout:    dialTimeout,
 		MaxResponseHeaderBytes: 64 << 10,
-		MaxIdleConnsPerHost:    2,
+		MaxIdleConnsPerHost:    32, // a restore reads that many states at once
 		DisableCompression:     true,
 	}}
 }

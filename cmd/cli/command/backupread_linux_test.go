@@ -1,0 +1,115 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/node/admin/backup"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
+)
+
+var errSlowDown = errors.New("503: please reduce your request rate")
+
+// busyBucket replaces the module s3. It serves a store, but fails for the names that contain a string.
+type busyBucket struct {
+	backup.Store
+	failOpen, failList string
+	// after is the number of bytes after which a read fails. With 0, Open itself fails.
+	after int64
+}
+
+func (*busyBucket) Name() string { return "s3" }
+
+func (b *busyBucket) OpenBucket(string, settings.ObjectStore) (backup.Store, error) { return b, nil }
+
+func (b *busyBucket) List(ctx context.Context, dir string) ([]string, error) {
+	if b.failList != "" && strings.Contains(dir, b.failList) {
+		return nil, errSlowDown
+	}
+	return b.Store.List(ctx, dir)
+}
+
+func (b *busyBucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
+	if b.failOpen == "" || !strings.Contains(name, b.failOpen) {
+		return b.Store.Open(ctx, name)
+	}
+	if b.after == 0 {
+		return nil, errSlowDown
+	}
+	file, err := b.Store.Open(ctx, name)
+	return struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(io.LimitReader(file, b.after), iotest.ErrReader(errSlowDown)), file}, err
+}
+
+// threeBackups returns a stopped site with one payment in each of three backups, and the results of those.
+func threeBackups(t *testing.T) (s *site, runs []backup.Result) {
+	t.Helper()
+	s = newSite(t, 1)
+	s.start()
+	for range 3 {
+		s.pay()
+		runs = append(runs, s.backUp(0))
+	}
+	s.stop()
+	return s, runs
+}
+
+func TestBackupReadErrorIsNotCorruption(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s, runs := threeBackups(t)
+	prefix, oldest, highest := runs[0].Prefix, runs[0].State, runs[2].State
+	const segment = "/000000000002-000000000002-"
+	size := int64(len(s.read(highest)))
+	store := s.openStore()
+	s.store = "s3://busy"
+	use := func(b busyBucket) {
+		b.Store = store
+		s.program = New("baton", []Module{&b}, chain.Ledger{})
+	}
+	restore := func(flags ...string) []string {
+		_, command := s.successor(1)
+		return slices.Concat(command, []string{"--force", "listener"}, flags)
+	}
+	blocks := []string{"backup", "blocks", "--from", s.store + "/" + prefix, "--key", s.key}
+	for name, c := range map[string]struct {
+		bucket   busyBucket
+		commands [][]string
+	}{
+		"list of states":     {busyBucket{failList: "/states"}, [][]string{s.verify(), restore()}},
+		"list of segments":   {busyBucket{failList: "/blocks/"}, [][]string{s.verify(), blocks}},
+		"head of any state":  {busyBucket{failOpen: oldest, after: 20}, [][]string{s.verify(), restore()}},
+		"start of the state": {busyBucket{failOpen: highest}, [][]string{s.verify(), restore()}},
+		"end of the state":   {busyBucket{failOpen: highest, after: size - 1}, [][]string{s.verify(), restore()}},
+		"start of a segment": {busyBucket{failOpen: segment}, [][]string{s.verify(), blocks}},
+		"rest of a segment":  {busyBucket{failOpen: segment, after: 300}, [][]string{s.verify(), blocks}},
+	} {
+		use(c.bucket)
+		for _, command := range c.commands {
+			out := s.fails(command...)
+			clitest.MustHave(t, out, errSlowDown.Error(), "try again")
+			for _, wrong := range []string{"damaged", "corrupt", "missing", "name one of the above"} {
+				if strings.Contains(out, wrong) {
+					t.Errorf("%s: %v says %q: %s", name, command[:2], wrong, out)
+				}
+			}
+		}
+	}
+
+	use(busyBucket{failOpen: oldest})
+	clitest.MustHave(t, s.good(restore("--force", "unread")...), highest)
+
+	// With a prefix, `backup blocks` reads no state.
+	use(busyBucket{failOpen: "/states", failList: "/states"})
+	s.good(blocks...)
+}

@@ -1,0 +1,68 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+)
+
+// ErrUnreadable is returned when the store fails to list or deliver a file. It says nothing about the file's contents,
+// so it must never lead to the advice to delete the file or to restore an older state.
+var ErrUnreadable = errors.New("the backup store could not be read")
+
+func unreadable(err error) error { return fmt.Errorf("%w: %w", ErrUnreadable, err) }
+
+// storedFile is an open file that remembers the store's errors. The decoders report any failed read as corruption.
+type storedFile struct {
+	io.ReadCloser
+	failure atomic.Pointer[error] // a decoder may read ahead in another goroutine
+}
+
+// openFile returns ErrUnreadable if the file cannot be opened.
+func openFile(ctx context.Context, store Store, name string) (*storedFile, error) {
+	r, err := store.Open(ctx, name)
+	if err != nil {
+		return nil, unreadable(err)
+	}
+	return &storedFile{ReadCloser: r}, nil
+}
+
+func (f *storedFile) Read(p []byte) (int, error) {
+	n, err := f.ReadCloser.Read(p)
+	if err != nil && err != io.EOF { //nolint:errorlint // a wrapped io.EOF is an error
+		f.failure.CompareAndSwap(nil, &err)
+	}
+	return n, err
+}
+
+// explain replaces a decoder's error with ErrUnreadable if a read from the store has failed. It returns nil for nil.
+func (f *storedFile) explain(err error) error {
+	if failure := f.failure.Load(); err != nil && failure != nil {
+		return unreadable(*failure)
+	}
+	return err
+}
+
+// concurrentReads is the number of requests that a survey sends to the store at once.
+const concurrentReads = 32
+
+// readConcurrently calls read for 0 to n-1, and returns the results and errors in that order.
+func readConcurrently[T any](ctx context.Context, n int, read func(i int) (T, error)) ([]T, []error) {
+	results, errs := make([]T, n), make([]error, n)
+	var next atomic.Int64
+	var readers sync.WaitGroup
+	for range min(n, concurrentReads) {
+		readers.Go(func() {
+			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
+				if errs[i] = ctx.Err(); errs[i] == nil {
+					results[i], errs[i] = read(i)
+				}
+			}
+		})
+	}
+	readers.Wait()
+	return results, errs
+}
