@@ -117,9 +117,10 @@ type verifiedState struct {
 	config *config.Config
 }
 
-func (v *verifiedState) String() string {
+// text describes the state. content says what the command has verified.
+func (v *verifiedState) text(content string) string {
 	saved := time.UnixMilli(v.Time)
-	return fmt.Sprintf("%s is good: %s has %v\ngenesis  %s\nsaved    %s, %v ago\n%s", v.Location, v.ChainID, v.Backup,
+	return fmt.Sprintf("%s is good: %s has %s\ngenesis  %s\nsaved    %s, %v ago\n%s", v.Location, v.ChainID, content,
 		v.Genesis, saved.UTC().Format(time.RFC3339), time.Since(saved).Round(time.Second),
 		output.Lines("member   ", v.Members))
 }
@@ -175,7 +176,7 @@ func (f *stateFlags) install(ctx context.Context, force []string, scratch string
 func (f *stateFlags) describe(s *backup.State) (v *verifiedState, err error) {
 	v = &verifiedState{
 		Location: f.location(s.Name), ChainID: s.Zero.Header.ChainID, Genesis: s.Zero.Hash(), state: s,
-		Backup: api.Backup{Time: s.Time.UnixMilli(), Height: s.Block.Header.Height, From: s.BlocksFrom},
+		Backup: api.Backup{Time: s.Time.UnixMilli(), Height: s.Block.Header.Height},
 	}
 	for _, x := range s.Origin.Members.Peers {
 		if !x.Removed {
@@ -207,7 +208,7 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 					return fmt.Errorf("%s can be restored, and has %v; but see above: delete each file that is "+
 						"damaged, and run `%s backup --recheck` on every node", v.Location, v.Backup, p.Program)
 				}
-				return output.Result(cmd, f.asJSON, v, "%s", v)
+				return output.Result(cmd, f.asJSON, v, "%s", v.text(v.Backup.String()))
 			}
 			return f.read(cmd, func() error { return f.install(cmd.Context(), nil, "", io.Discard, verify) })
 		},

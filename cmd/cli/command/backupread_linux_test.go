@@ -87,7 +87,7 @@ func TestBackupReadErrorIsNotCorruption(t *testing.T) {
 		commands [][]string
 	}{
 		"list of states":     {busyBucket{failList: "/states"}, [][]string{s.verify(), restore()}},
-		"list of segments":   {busyBucket{failList: "/blocks/"}, [][]string{s.verify(), blocks}},
+		"list of segments":   {busyBucket{failList: "/blocks/"}, [][]string{s.verify(), restore(), blocks}},
 		"head of any state":  {busyBucket{failOpen: oldest, after: 20}, [][]string{s.verify(), restore()}},
 		"start of the state": {busyBucket{failOpen: highest}, [][]string{s.verify(), restore()}},
 		"end of the state":   {busyBucket{failOpen: highest, after: size - 1}, [][]string{s.verify(), restore()}},
@@ -112,4 +112,33 @@ func TestBackupReadErrorIsNotCorruption(t *testing.T) {
 	// With a prefix, `backup blocks` reads no state.
 	use(busyBucket{failOpen: "/states", failList: "/states"})
 	s.good(blocks...)
+}
+
+// A backup ran while the store was being copied, so the copy contains a state without the blocks just below it.
+func TestRestoreOfAnIncompleteCopy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s, runs := threeBackups(t)
+	restore := func(from string) []string {
+		_, command := s.successor(1)
+		return append(command, "--force", "listener", "--from", s.store+"/"+from)
+	}
+	prefix, older, highest := runs[0].Prefix, runs[1].State, runs[2].State
+	segments := s.files(s.files(prefix + "/blocks")[0])
+	slices.Sort(segments)
+
+	s.must(s.openStore().Delete(t.Context(), segments[2]))
+	clitest.MustHave(t, s.fails(restore(prefix)...), "lacks block 3", highest+"  block 3", older+"  block 2")
+	clitest.MustHave(t, s.good(restore(older)...), "lists files for 1 to 2")
+	out := s.good(restore(highest)...)
+	if !strings.Contains(out, "lacks older blocks") || strings.Contains(out, "lists files") {
+		t.Errorf("restore promises blocks that the store lacks:\n%s", out)
+	}
+
+	// The gap is further down.
+	s.must(s.openStore().Delete(t.Context(), highest))
+	s.must(s.openStore().Delete(t.Context(), segments[0]))
+	clitest.MustHave(t, s.fails(restore(prefix)...), "lacks block 1")
+	clitest.MustHave(t, s.good(restore(older)...), "lists files for 2 to 2", "lacks older blocks")
 }

@@ -122,7 +122,9 @@ func (f *restoreFlags) write(ctx context.Context, res *restoreResult) error {
 	}
 	err = f.install(ctx, f.force, f.out, file, func(v *verifiedState, _ *chain.State) error {
 		res.Backup = v
-		return nil
+		from, err := f.survey.ListedFrom(ctx, v.state, f.name == v.state.Name)
+		v.From = from
+		return err
 	})
 	if err := errors.Join(err, file.Close()); err != nil {
 		return err
@@ -170,8 +172,13 @@ func (f *restoreFlags) writeNodes(v *verifiedState) (*config.Restored, error) {
 func (f *restoreFlags) text(res restoreResult) string {
 	var b strings.Builder
 	p, v := f.program, res.Backup
-	fmt.Fprintf(&b, "%s\nLost: all blocks from height %d on, and all changes of keys, tokens and config after the "+
-		"backup.\n", v, v.Height+1)
+	b.WriteString(v.text(fmt.Sprintf("the state of block %d", v.Height)))
+	if v.From != 0 {
+		fmt.Fprintf(&b, "blocks   the store lists files for %d to %d; only `%s backup verify` reads them\n", v.From,
+			v.Height, p.Name)
+	}
+	fmt.Fprintf(&b, "\nLost: all blocks from height %d on, and all changes of keys, tokens and config after the "+
+		"backup.\n", v.Height+1)
 	if v.From != 1 {
 		b.WriteString("The prefix lacks older blocks. The state has their effects, but their receipts may be lost.\n")
 	}

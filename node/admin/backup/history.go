@@ -144,3 +144,36 @@ func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.Stat
 	}
 	return from, nil
 }
+
+// ListedFrom returns the lowest height from which the names of the segments cover all blocks up to a state, or 0 if
+// they lack the state's own block. It reads no segment.
+//
+// The store may be an incomplete copy. If it lacks blocks that the state was saved with, the error is a [*ChoiceError]
+// with all states of the prefix, unless the operator has chosen this state by its name.
+func (s *Survey) ListedFrom(ctx context.Context, state *State, chosen bool) (block.Height, error) {
+	prefix, top := prefixIn(state.Name), state.Block.Header.Height
+	groups, err := s.listGroups(ctx, prefix)
+	if err != nil {
+		return 0, err
+	}
+	listed, errs := readConcurrently(ctx, len(groups), func(i int) (found ranges, err error) {
+		segments, _, err := listSegments(ctx, s.store, prefix, groups[i])
+		for _, segment := range segments {
+			found = append(found, segment.HeightRange)
+		}
+		return found.with(), err
+	})
+	if err := cmp.Or(errs...); err != nil {
+		return 0, unreadable(err)
+	}
+	from := slices.Concat(listed...).with().downFrom(top)
+	if chosen || from != 0 && (state.BlocksFrom == 0 || from <= state.BlocksFrom) {
+		return from, nil
+	}
+	missing := top
+	if from != 0 {
+		missing = from - 1
+	}
+	return 0, s.Others(prefix, fmt.Errorf("the store lacks block %d, so a restore of %s would lose the receipts up to "+
+		"that block: if the store is a copy, complete it first", missing, state.Name))
+}
