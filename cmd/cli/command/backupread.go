@@ -191,32 +191,6 @@ func (f *stateFlags) describe(s *backup.State) (v *verifiedState, err error) {
 	return v, err
 }
 
-func newBackupVerifyCmd(p *Program) *cobra.Command {
-	var f stateFlags
-	cmd := &cobra.Command{
-		Use: "verify --from STORE --key FILE", Short: "Check that a backup can be restored", Args: cobra.NoArgs,
-		Long: "verify installs the highest state as a restore does, and follows the hashes of all older blocks\n" +
-			"and events. It fails if a file is damaged or missing, and names that file. It needs no node,\n" +
-			"but room for the state in $TMPDIR.\n\n" + storeHelp,
-		Example: "  baton backup verify --from /mnt/backup/mychain --key backup.key",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			verify := func(v *verifiedState, installed *chain.State) (err error) {
-				if v.From, err = f.survey.FollowHistory(cmd.Context(), v.state, installed, f.key); err != nil {
-					return err
-				}
-				if len(f.survey.Faults) > 0 {
-					return fmt.Errorf("%s can be restored, and has %v; but see above: delete each file that is "+
-						"damaged, and run `%s backup --recheck` on every node", v.Location, v.Backup, p.Program)
-				}
-				return output.Result(cmd, f.asJSON, v, "%s", v.text(v.Backup.String()))
-			}
-			return f.read(cmd, func() error { return f.install(cmd.Context(), nil, "", io.Discard, verify) })
-		},
-	}
-	f.add(cmd, p)
-	return cmd
-}
-
 func newBackupBlocksCmd(p *Program) *cobra.Command {
 	f := storeFlags{blocksOnly: true}
 	cmd := &cobra.Command{

@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
+	"os"
 	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
 	"github.com/baton-ha/baton/node/admin/backup"
@@ -141,4 +144,39 @@ func TestRestoreOfAnIncompleteCopy(t *testing.T) {
 	s.must(s.openStore().Delete(t.Context(), segments[0]))
 	clitest.MustHave(t, s.fails(restore(prefix)...), "lacks block 1")
 	clitest.MustHave(t, s.good(restore(older)...), "lists files for 2 to 2", "lacks older blocks")
+}
+
+func TestBackupVerifyOpensARestoredNode(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 1)
+	s.set(0, "object_store.region", "us-east-1")
+	s.start()
+	s.pay()
+	s.backUp(0)
+	s.stop()
+	oldNode, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.ParseIP(s.hosts[0]), Port: 7001})
+	s.must(err)
+	defer oldNode.Close() //nolint:errcheck // the test is over
+	scratch, dataDir := t.TempDir(), t.TempDir()
+	t.Setenv("TMPDIR", scratch)
+	t.Setenv("BATON_DATA_DIR", dataDir)
+	clitest.MustHave(t, s.good(s.verify()...), "is good")
+
+	// The backup is intact, but this program could not run a node with its config.
+	if os.Getenv(bucketEnv) == "" {
+		s.program = New("baton", nil, chain.Ledger{})
+		clitest.MustHave(t, s.fails(s.verify()...), "would not start", "object_store")
+	}
+
+	for _, dir := range []string{scratch, dataDir} {
+		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+			t.Errorf("verify has left %v in %s: %v", left, dir, err)
+		}
+	}
+	s.must(oldNode.SetDeadline(time.Now().Add(100 * time.Millisecond)))
+	if conn, err := oldNode.Accept(); err == nil {
+		t.Errorf("verify has contacted the old node: %v", conn.Close())
+	}
 }

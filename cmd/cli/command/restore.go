@@ -73,7 +73,11 @@ func newRestoreCmd(p *Program) *cobra.Command {
 				return fmt.Errorf("--out: %w; name a new directory", err)
 			}
 			var res restoreResult
-			if err := f.read(cmd, func() error { return f.write(cmd.Context(), &res) }); err != nil {
+			err := f.read(cmd, func() (err error) {
+				res, err = f.write(cmd.Context(), f.check)
+				return err
+			})
+			if err != nil {
 				return errors.Join(err, os.RemoveAll(f.out))
 			}
 			return output.Result(cmd, f.asJSON, res, "%s", f.text(res))
@@ -110,38 +114,43 @@ type restoreResult struct {
 	*config.Restored
 }
 
-// write fills the directory out. The origin comes last, so an interrupted run leaves nothing to recover from.
-func (f *restoreFlags) write(ctx context.Context, res *restoreResult) error {
+// write fills the directory out, if check accepts the installed state. The origin comes last, so an interrupted run
+// leaves nothing to recover from.
+func (f *restoreFlags) write(ctx context.Context, check func(context.Context, *verifiedState, *chain.State) error,
+) (res restoreResult, err error) {
 	dir := filepath.Join(f.out, restoredDir)
 	if err := os.Mkdir(dir, 0o700); err != nil {
-		return err
+		return res, err
 	}
 	file, err := os.Create(filepath.Join(dir, restoredChain))
 	if err != nil {
-		return err
+		return res, err
 	}
-	err = f.install(ctx, f.force, f.out, file, func(v *verifiedState, _ *chain.State) error {
+	err = f.install(ctx, f.force, f.out, file, func(v *verifiedState, installed *chain.State) error {
 		res.Backup = v
-		from, err := f.survey.ListedFrom(ctx, v.state, f.name == v.state.Name)
-		v.From = from
-		return err
+		return check(ctx, v, installed)
 	})
 	if err := errors.Join(err, file.Close()); err != nil {
-		return err
+		return res, err
 	}
-	origin := res.Backup.state.Origin
-	if addr := firstListening(ctx, origin.Addresses); addr != "" && !slices.Contains(f.force, "listener") {
+	if res.Restored, err = f.writeNodes(res.Backup); err != nil {
+		return res, err
+	}
+	data, err := json.Marshal(res.Backup.state.Origin)
+	if err != nil {
+		return res, err
+	}
+	return res, os.WriteFile(filepath.Join(dir, restoredOrigin), data, 0o600) // it has the processor keys
+}
+
+// check refuses a restore while an old node answers, and looks up which old blocks the store lists.
+func (f *restoreFlags) check(ctx context.Context, v *verifiedState, _ *chain.State) (err error) {
+	if addr := firstListening(ctx, v.state.Origin.Addresses); addr != "" && !slices.Contains(f.force, "listener") {
 		return fmt.Errorf("an old node answers at %s: recover from its disk, see RECOVERY.md, or stop it for good; "+
 			"use `--force listener` if another program has that address now", addr)
 	}
-	if res.Restored, err = f.writeNodes(res.Backup); err != nil {
-		return err
-	}
-	data, err := json.Marshal(origin)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(dir, restoredOrigin), data, 0o600) // it has the processor keys
+	v.From, err = f.survey.ListedFrom(ctx, v.state, f.name == v.state.Name)
+	return err
 }
 
 // writeNodes writes the config directories.

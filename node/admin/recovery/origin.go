@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -34,6 +35,25 @@ func AskOrigin(ctx context.Context, cfg Config) (Origin, error) {
 		Genesis: r.Status.Genesis, Members: members, Addresses: union(r.Status.Addresses, peerAddrs(members)),
 		Keys: slices.DeleteFunc(slices.Clone(cfg.Keys.Keys()), revoked),
 	}, err
+}
+
+// Rehearse performs the local steps of [Start] for a restore: it reads the archive of a state into an empty directory,
+// and loads the chain from there as a starting node does. It contacts no node, signs nothing and forms no cluster, so
+// no node can start on the directory.
+func Rehearse(ctx context.Context, cfg Config, origin *Origin, archive Source) (err error) {
+	store, err := cfg.openStore()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	a, err := newAgent(cfg, store)
+	if err != nil {
+		return err
+	}
+	if err := a.cfg.adoptKeys(origin); err != nil {
+		return err
+	}
+	return a.prepare(ctx, Intent{}, &Options{Origin: origin, Sources: []Source{archive}})
 }
 
 // adoptKeys adds the processor keys of an origin to the ring of the first member. The other members fetch them there.

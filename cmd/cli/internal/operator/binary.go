@@ -66,7 +66,16 @@ func (b *Binary) openFiles(path string, cfg *config.Config) (*config.Node, error
 // match the genesis file, and the program needs the code for the chain's first version or other nodes that have
 // block 0.
 func (b *Binary) OpenNode(file string) (*config.Node, error) {
-	n, err := b.Open(file)
+	cfg, err := b.Load(file)
+	if err != nil {
+		return nil, err
+	}
+	return b.OpenLoadedNode(file, cfg)
+}
+
+// OpenLoadedNode is [Binary.OpenNode] for a config that is already loaded.
+func (b *Binary) OpenLoadedNode(file string, cfg *config.Config) (*config.Node, error) {
+	n, err := b.openFiles(file, cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,107 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/output"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+func newBackupVerifyCmd(p *Program) *cobra.Command {
+	f := restoreFlags{hosts: []string{"127.0.0.1"}}
+	cmd := &cobra.Command{
+		Use: "verify --from STORE --key FILE", Short: "Check that a backup can be restored", Args: cobra.NoArgs,
+		Long: "verify restores the highest state for one node into a private directory in $TMPDIR, opens those\n" +
+			"files as a starting node would, and deletes them. It contacts no node and signs nothing. It also\n" +
+			"follows the hashes of all older blocks and events. It fails if a file is corrupt or missing, and\n" +
+			"names that file.\n\n" + storeHelp,
+		Example: "  baton backup verify --from /mnt/backup/mychain --key backup.key",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return f.read(cmd, func() error {
+				v, err := f.verify(cmd.Context())
+				if err != nil {
+					return err
+				}
+				if len(f.survey.Faults) > 0 {
+					return fmt.Errorf("%s can be restored, and has %v; but see above: delete each file that is "+
+						"damaged, and run `%s backup --recheck` on every node", v.Location, v.Backup, p.Program)
+				}
+				return output.Result(cmd, f.asJSON, v, "%s", v.text(v.Backup.String()))
+			})
+		},
+	}
+	f.add(cmd, p)
+	return cmd
+}
+
+// verify restores into a temporary directory, follows the history, and opens the restored node.
+func (f *restoreFlags) verify(ctx context.Context) (_ *verifiedState, err error) {
+	if f.out, err = os.MkdirTemp("", "verify-"); err != nil { // mode 0700: it will contain the processor keys
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(f.out)) }()
+	res, err := f.write(ctx, func(ctx context.Context, v *verifiedState, installed *chain.State) (err error) {
+		// The saved config may name the directories of a real node on this machine.
+		v.config.DataDir, v.config.MetaDir = "data", ""
+		v.From, err = f.survey.FollowHistory(ctx, v.state, installed, f.key)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := f.openRestored(ctx, res.Peers[0].ID); err != nil {
+		return nil, fmt.Errorf("a node restored from %s would not start: %w", res.Backup.Location, err)
+	}
+	return res.Backup, nil
+}
+
+// openRestored opens the restored files of a node as `recover start --restored` and `run` do.
+func (f *restoreFlags) openRestored(ctx context.Context, id string) error {
+	cfg, err := f.program.openIsolated(filepath.Join(f.out, id, "config.json"))
+	if err != nil {
+		return err
+	}
+	dir := filepath.Join(f.out, restoredDir)
+	origin, err := readOrigin(dir)
+	if err != nil {
+		return err
+	}
+	source, closer, err := openSource(filepath.Join(dir, restoredChain))
+	if err != nil {
+		return err
+	}
+	defer closer.Close() //nolint:errcheck // only read from
+	return recovery.Rehearse(ctx, cfg, origin, source)
+}
+
+// openIsolated loads and validates the files of a node. It ignores environment variables, because they describe this
+// machine and could redirect data_dir to a real node.
+func (p *Program) openIsolated(file string) (recovery.Config, error) {
+	dir, errDir := filepath.Abs(filepath.Dir(file))
+	data, errRead := os.ReadFile(file)
+	if err := errors.Join(errDir, errRead); err != nil {
+		return recovery.Config{}, err
+	}
+	parsed, err := p.Parse(data, dir, nil)
+	if err != nil {
+		return recovery.Config{}, err
+	}
+	files, err := p.OpenLoadedNode(file, parsed)
+	if err != nil {
+		return recovery.Config{}, err
+	}
+	cfg := config.NodeConfig(files)
+	cfg.Apps = p.Apps
+	if err := cfg.Validate(); err != nil {
+		return recovery.Config{}, err
+	}
+	return cfg.Recovery()
+}
