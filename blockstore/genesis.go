@@ -23,11 +23,24 @@ func (s *Store) NoteGenesis(source [32]byte) error {
 
 // GenesisFrom returns the genesis block if NoteGenesis recorded it for this source, otherwise nil. It reads the disk.
 func (s *Store) GenesisFrom(source [32]byte) (*block.Block, error) {
-	noted, ok, err := optional(s.db, "load noted genesis", metaGenesis, decodeNotedGenesis)
+	return genesisFrom(s.db, s, source)
+}
+
+// GenesisFrom is [Store.GenesisFrom].
+func (r *Reader) GenesisFrom(source [32]byte) (*block.Block, error) {
+	return genesisFrom(r.db, r, source)
+}
+
+type blockReader interface {
+	Block(h block.Height) (*block.Block, error)
+}
+
+func genesisFrom(db database, blocks blockReader, source [32]byte) (*block.Block, error) {
+	noted, ok, err := optional(db, "load noted genesis", metaGenesis, decodeNotedGenesis)
 	if err != nil || !ok || noted.source != source {
 		return nil, err
 	}
-	b, err := s.Block(0)
+	b, err := blocks.Block(0)
 	if err != nil || b.Hash() != noted.hash {
 		return nil, err
 	}

@@ -20,6 +20,8 @@ type BridgeOptions struct {
 	// Dir is the directory that [Program.Init] has written. No node of it may have run.
 	Dir    string
 	Bridge NewBridge
+	// Apps is like [InitOptions.Apps].
+	Apps []chain.App
 	// Link is the way to the external chain, for the configs of the roles.
 	Link Bridge
 	// RPC has the providers of the roles that do not use those of Link, by role. Listeners and approvers need one for
@@ -64,7 +66,7 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 	}
 	opts.Bridge.AddTo(g)
 	configs, err := b.configs()
-	if err := errors.Join(g.Validate(), err); err != nil {
+	if err := errors.Join(recordBlockZero(g, opts.Apps), err); err != nil {
 		return nil, err
 	}
 	submitters, err := b.submitters()
@@ -93,7 +95,7 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 		}
 		err = errors.Join(err, replaceFile(path, cfg.Encode(), mode))
 	}
-	if err := errors.Join(err, b.writeGenesis()); err != nil {
+	if err := errors.Join(err, recordBlockZero(g, opts.Apps), b.writeGenesis()); err != nil {
 		return nil, fmt.Errorf("the contract %s exists, but its files could not be written: %w", res.Contract, err)
 	}
 	return res, nil

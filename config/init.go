@@ -47,8 +47,9 @@ type InitOptions struct {
 	Fund map[string]map[string]string
 	// App is the section of the application in genesis.json, a JSON object. Nil means none.
 	App json.RawMessage
-	// Check, if not nil, checks the genesis before it is written, for example that the application accepts it.
-	Check func(g *chain.Genesis) error
+	// Apps must accept the genesis, and their block 0 is recorded in genesis.json. Without Apps, block 0 is recorded
+	// only if ChainVersion is that of the built-in ledger.
+	Apps []chain.App
 	// Listeners and Approvers are the sizes of the K-of-N key sets in Out/listeners and Out/approvers.
 	// [Program.AddBridge] replaces these keys by keys that the contract of a bridge can verify.
 	Listeners, Approvers KofN

@@ -155,11 +155,10 @@ func TestInitRefuses(t *testing.T) {
 
 func TestInitTakesAwayWhatItCouldNotFinish(t *testing.T) {
 	out := t.TempDir()
-	// The check comes after the keys of the listeners are written.
-	refused := errors.New("refused")
-	opts := InitOptions{Out: out, Listeners: KofN{2, 3}, Check: func(*chain.Genesis) error { return refused }}
-	if _, err := baton.Init(opts); !errors.Is(err, refused) {
-		t.Fatalf("got %v, want the error of the check", err)
+	// Block 0 is executed after the keys of the listeners are written.
+	opts := InitOptions{Out: out, Listeners: KofN{2, 3}, ChainVersion: "other", Apps: []chain.App{chain.Ledger{}}}
+	if _, err := baton.Init(opts); !errors.Is(err, chain.ErrNoCode) {
+		t.Fatalf("got %v, want the error from executing block 0", err)
 	}
 	if entries, err := os.ReadDir(out); err != nil || len(entries) > 0 {
 		t.Errorf("left %v, %v", entries, err)

@@ -145,10 +145,19 @@ func (l *layout) genesis() (*chain.Genesis, error) {
 			return nil, err
 		}
 	}
-	if err := g.Validate(); err != nil || l.Check == nil {
-		return g, err
+	return g, recordBlockZero(g, l.Apps)
+}
+
+// recordBlockZero validates a genesis and updates its record of block 0, see [InitOptions.Apps].
+func recordBlockZero(g *chain.Genesis, apps []chain.App) error {
+	g.BlockZero = chain.BlockZeroRecord{}
+	switch {
+	case len(apps) > 0:
+		return g.RecordBlockZero(apps...)
+	case g.ChainVersion == chain.LedgerVersion:
+		return g.RecordBlockZero(chain.Ledger{})
 	}
-	return g, l.Check(g)
+	return g.Validate()
 }
 
 // generateKeys generates the keys of the processors.

@@ -8,11 +8,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -95,11 +97,28 @@ func (c *Config) whyNoBootstrap(imported blockstore.ImportState) string {
 	return ""
 }
 
+// checkFirstState returns an error if this node could not execute block 1 of a new chain. No node would ever have a
+// state to give it.
+func (n *Node) checkFirstState() error {
+	switch st := n.State(); {
+	case !st.Adopted():
+		return nil
+	case !n.ex.HasCode(st.ChainVersion()):
+		return fmt.Errorf("%w: %q; this program has %s, so it can only join a chain that has already started",
+			chain.ErrNoCode, st.ChainVersion(), strings.Join(n.ex.CodeVersions(), ", "))
+	}
+	return fmt.Errorf(`%w: the application's Genesis function no longer produces the state that the "block0" section `+
+		"records: to start a new chain, run `init` again", chain.ErrBadGenesis)
+}
+
 // Bootstrap implements server.Operator. The proposer stores the permission, and other nodes pass the request on to it.
 func (n *Node) Bootstrap(ctx context.Context) error {
 	view := n.peerStatus.Collect(ctx)
 	if why := health.WhyNoBootstrap(&view); why != "" {
 		return api.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, why))
+	}
+	if err := n.checkFirstState(); err != nil {
+		return api.Rejected(err.Error())
 	}
 	proposer := n.cfg.InitialMembers()[0]
 	if proposer == n.cfg.ID {
@@ -124,6 +143,10 @@ func (p *peerHandler) Bootstrap(ctx context.Context) error {
 // followPermission passes the permission to the election until this node has stored a configuration, or ctx ends. It
 // removes the permission then, and also as soon as another node shows that the chain has begun.
 func (n *Node) followPermission(ctx context.Context) {
+	cannotStart := n.checkFirstState()
+	if cannotStart != nil && n.cfg.hasPermission() {
+		n.log.Error().Err(cannotStart).Msg("ignoring the permission to bootstrap")
+	}
 	for {
 		ended := ctx.Err() != nil
 		s, view := n.raft.Status(), n.Cluster()
@@ -135,7 +158,7 @@ func (n *Node) followPermission(ctx context.Context) {
 				ended = true
 			}
 		}
-		if now := !ended && n.cfg.hasPermission(); n.permitted.Swap(now) != now {
+		if now := !ended && cannotStart == nil && n.cfg.hasPermission(); n.permitted.Swap(now) != now {
 			n.raft.Post(func(_ core.Instant, c *core.Core) { c.PermitBootstrap(now) })
 		}
 		if stored || ended {

@@ -63,7 +63,7 @@ func TestFailureWhileBeingMade(t *testing.T) {
 		} {
 			cfg := c.cfgs[0].Config
 			cfg.DataDir += name
-			b, err := base.Open(&cfg, base.Files{}, nil)
+			b, err := base.Open(&cfg, base.Files{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -92,7 +92,11 @@ func NewCluster(tb testing.TB, nodes int, app chain.App, o Options) *Cluster {
 	if o.Start.IsZero() {
 		o.Start = time.Now()
 	}
-	c.configure(o.genesis(tb, app), o.Node)
+	genesis := o.genesis(tb, app)
+	if err := genesis.RecordBlockZero(app); err != nil {
+		tb.Fatal(err)
+	}
+	c.configure(genesis, o.Node)
 	tb.Cleanup(func() {
 		c.checkAtEnd()
 		for i := range c.nodes {

@@ -251,7 +251,7 @@ func TestOldProgramAfterTheSwitch(t *testing.T) {
 		c.Install(0, two)
 		cfg := &c.cfgs[0]
 		cfg.MetaDir, cfg.DataDir = cfg.MetaDir+"-new", cfg.DataDir+"-new"
-		fill(t, cfg, zero, &saved)
+		fill(t, cfg, &saved)
 		c.Start(0)
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
 		height++ // the rotation of the key after the recovery
@@ -262,11 +262,11 @@ func TestOldProgramAfterTheSwitch(t *testing.T) {
 }
 
 // fill recovers a cluster of one node from an archive.
-func fill(t *testing.T, cfg *node.Config, zero block.Hash, saved *bytes.Buffer) {
+func fill(t *testing.T, cfg *node.Config, saved *bytes.Buffer) {
 	t.Helper()
 	r, err := cfg.Recovery()
 	if err == nil {
-		o := recovery.Options{Sources: []recovery.Source{{Archive: saved}}, Genesis: zero}
+		o := recovery.Options{Sources: []recovery.Source{{Archive: saved}}}
 		_, err = recovery.Start(t.Context(), r, o)
 	}
 	if err != nil {

@@ -44,6 +44,8 @@ type Genesis struct {
 	TxAccesses uint64 `json:"tx_accesses,omitempty"`
 	// App is the section of the application, a JSON object. [Genesis.AppFields] reads it.
 	App json.RawMessage `json:"app,omitempty"`
+	// BlockZero is set by [Genesis.RecordBlockZero]. It is not part of the state.
+	BlockZero BlockZeroRecord `json:"block0,omitzero"`
 	// Modules have the other sections of the file, such as "bridges".
 	Modules []Module `json:"-"`
 
@@ -159,6 +161,11 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 	if f.Has("root") {
 		if g.Root, err = ReadSignerSet(f.Object("root")); err != nil {
 			return nil, fmt.Errorf("%w: root: %w", ErrBadGenesis, err)
+		}
+	}
+	if f.Has("block0") {
+		if g.BlockZero, err = readBlockZeroRecord(f.Object("block0")); err != nil {
+			return nil, fmt.Errorf("%w: block0: %w", ErrBadGenesis, err)
 		}
 	}
 	if g.Modules, err = readModules(f, modules); err != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
 func TestGenesisFile(t *testing.T) {
@@ -202,38 +203,80 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// A program without the code of the first version takes block 0 from others. It has no code for the next block.
-func TestAdoptGenesis(t *testing.T) {
-	g := testGenesis(newWallets(1))
-	first, err := New(g, Ledger{})
+// changedGenesis is the ledger after a change to its Genesis function.
+type changedGenesis struct{ Ledger }
+
+func (changedGenesis) Genesis(ctx *Context, _ *Genesis) error {
+	return ctx.Set([]byte("new"), []byte("entry"))
+}
+
+// notedDir is a data directory that was created from one genesis file.
+type notedDir struct {
+	merkle.NodeStore
+	source [32]byte
+	zero   *block.Block
+}
+
+func (d notedDir) GenesisFrom(source [32]byte) (*block.Block, error) {
+	if source != d.source {
+		return nil, nil
+	}
+	return d.zero, nil
+}
+
+func TestSourcesOfBlockZero(t *testing.T) {
+	handWritten := testGenesis(newWallets(1))
+	first := newExecutor(t, handWritten)
+	zero, err := first.BlockZero(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	zero, _, err := first.Genesis(nil)
+	recorded := handWritten.clone()
+	if err := recorded.RecordBlockZero(Ledger{}); err != nil {
+		t.Fatal(err)
+	}
+	file, err := json.Marshal(recorded)
 	if err != nil {
 		t.Fatal(err)
 	}
-	later, err := New(g, renamed{version: "later"})
-	if err != nil {
+	if recorded, err = ParseGenesis(file); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := later.Genesis(nil); !errors.Is(err, ErrNoCode) {
-		t.Errorf("genesis: %v", err)
-	}
-	st, err := later.AdoptGenesis(zero)
-	if err != nil || st.BlockHash() != zero.Hash() || !later.Observes(st) || first.CanExecute(st) {
-		t.Fatal(st, err)
-	}
-	if later.GenesisSource() != first.GenesisSource() {
-		t.Error("the source of block 0 depends on the program")
-	}
-	other := testGenesis(newWallets(1))
-	other.Created = other.Created.Add(time.Second)
-	if later, err = New(other, renamed{version: "later"}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := later.AdoptGenesis(zero); !errors.Is(err, ErrBadGenesis) {
-		t.Errorf("block 0 of another genesis.json: %v", err)
+	edited := recorded.clone()
+	edited.TxAccesses = 1000
+	dir, later := notedDir{source: first.GenesisSource(), zero: zero}, renamed{version: "later"}
+
+	for name, tt := range map[string]struct {
+		genesis               *Genesis
+		app                   App
+		dir                   merkle.NodeStore
+		sameBlock, canExecute bool
+		err                   error
+	}{
+		"record":                        {recorded, Ledger{}, nil, true, true, nil},
+		"record, changed function":      {recorded, changedGenesis{}, nil, true, false, nil},
+		"record, no first version":      {recorded, later, nil, true, false, nil},
+		"directory":                     {handWritten, Ledger{}, dir, true, true, nil},
+		"directory, changed function":   {handWritten, changedGenesis{}, dir, true, false, nil},
+		"directory, no first version":   {handWritten, later, dir, true, false, nil},
+		"no source":                     {handWritten, later, nil, false, false, ErrNoCode},
+		"edited file":                   {edited, Ledger{}, dir, false, true, nil},
+		"edited file, no first version": {edited, later, dir, false, false, ErrNoCode},
+	} {
+		e := newExecutor(t, tt.genesis, tt.app)
+		b, st, err := e.Genesis(tt.dir)
+		if !errors.Is(err, tt.err) {
+			t.Errorf("%s: got error %v, want %v", name, err, tt.err)
+		}
+		if err != nil {
+			continue
+		}
+		if same := b.Hash() == zero.Hash(); same != tt.sameBlock || st.BlockHash() != b.Hash() {
+			t.Errorf("%s: block 0 is %v, and originally was %v", name, b.Hash(), zero.Hash())
+		}
+		if e.CanExecute(st) != tt.canExecute || e.Observes(st) == tt.canExecute {
+			t.Errorf("%s: CanExecute is %v, Observes is %v", name, e.CanExecute(st), e.Observes(st))
+		}
 	}
 }
 

@@ -282,10 +282,11 @@ func TestGenesisHashBindsATransaction(t *testing.T) {
 	if _, err := other.Apply(s, b); !errors.Is(err, ErrInvalidBlock) || !strings.Contains(err.Error(), "wrong_chain") {
 		t.Errorf("in a block: %v", err)
 	}
-	known := newExecutor(t, testGenesis(ws))
-	known.SetGenesisHash(block.Hash{1})
+	recorded := testGenesis(ws)
+	recorded.BlockZero = BlockZeroRecord{Source: e.GenesisSource(), StateRoot: block.Hash{1}}
+	known := newExecutor(t, recorded)
 	if _, err := known.Parse(tx); kindOf(err) != WrongChain {
-		t.Errorf("a hash that was given: %v", err)
+		t.Errorf("a hash that was recorded: %v", err)
 	}
 	for _, bad := range []string{"", hash[1:], hash + "00", strings.Repeat("g", 64)} {
 		if _, err := e.Parse(ws[0].naming(bad, ws[1].pub)); kindOf(err) != Malformed {

@@ -96,9 +96,6 @@ type Sync struct {
 	Mode Mode `json:"mode"`
 	// Pin is a trusted block. The node stops if its chain, or an offered one, has another block at that height.
 	Pin Pin `json:"pin"`
-	// GenesisRoot is the state root of block 0, 64 hex digits. With it a new node does not call the application's
-	// Genesis, which may have changed since, and begins with the state of another node. `baton restore` sets it.
-	GenesisRoot string `json:"genesis_root"`
 	// Listen is the address and port of a read-only listener for nodes that are no members. The default is none.
 	Listen string `json:"listen"`
 	// Rate bounds the bytes a second that the node serves to all others together; 0 means no limit. Repairs of members
@@ -160,9 +157,6 @@ func (s *Sync) Check(p *Problems) {
 		if h, err := block.ParseHash(s.Pin.Hash); err != nil || h.IsZero() {
 			p.Add("sync.pin.hash", s.Pin.Hash, "the 64 hex digits of a block's hash")
 		}
-	}
-	if _, err := block.ParseHash(s.GenesisRoot); s.GenesisRoot != "" && (err != nil || s.Mode == ModeBlock) {
-		p.Add("sync.genesis_root", s.GenesisRoot, `64 hex digits, or "" with the mode block`)
 	}
 	if s.Rate != 0 {
 		p.InRange("sync.rate", s.Rate, minSyncRate, math.MaxInt32)

@@ -240,7 +240,6 @@ func (d *drill) writeFiles(state *backup.State) {
 		m.config.ProcessorKey = state.Signer
 		m.config.ProcessorKeyFrom = max(state.SignerFrom, 1)
 		m.config.Retention.Blocks = 0
-		m.config.Sync.GenesisRoot = state.Zero.Header.StateRoot.String()
 		m.config.BackedUp = false
 	}
 	for _, m := range d.machines {

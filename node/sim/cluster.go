@@ -130,6 +130,9 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 			return nil, err
 		}
 	}
+	if err := c.genesis.RecordBlockZero(c.version(0)); err != nil {
+		return nil, err
+	}
 	var peers []peer.Peer
 	var gossip []core.Peer
 	for i := range o.Plan.Nodes {

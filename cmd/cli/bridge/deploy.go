@@ -78,6 +78,7 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 				return c.Deploy(ctx, sets)
 			}
 			opts.Bridge = added
+			opts.Apps = p.Apps
 			res, err := p.AddBridge(opts)
 			if err != nil {
 				return err

@@ -20,10 +20,10 @@ import (
 
 func newBlockImportCmd(p *Program) *cobra.Command {
 	var (
-		directory       dirFlags
-		in, genesisHash string
-		keys            operator.KeysFile
-		asJSON          bool
+		directory dirFlags
+		in        string
+		keys      operator.KeysFile
+		asJSON    bool
 	)
 	cmd := &cobra.Command{
 		Use: "import --in FILE [--data-dir DIR --genesis FILE]", Args: cobra.NoArgs,
@@ -31,7 +31,7 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 		Long: "With a file of `baton block export`, import fills an empty data directory. It verifies chain,\n" +
 			"signatures, links and state roots. The node then starts with that chain, joins its cluster as a\n" +
 			"new node and becomes a voter when it has caught up. A program that lacks the chain's first\n" +
-			"version starts with a stored state, and needs --genesis-hash. If no cluster is left to join, use\n" +
+			"version needs a file that starts with a stored state. If no cluster is left to join, use\n" +
 			"`baton recover start --from` instead.\n\n" +
 			"With the output of `baton backup blocks`, import gives a running processor the blocks and events\n" +
 			"below its lowest ones, as far as their hashes lead. The other nodes fetch them from there.\n\n" +
@@ -58,15 +58,11 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 			if archive.IsHistory(input) {
 				return importHistory(cmd, dir.Path, input, asJSON)
 			}
-			genesis, err := p.GivenGenesis(dir.Genesis, genesisHash)
-			if err != nil {
-				return err
-			}
 			known, err := keys.Rotations()
 			if err != nil {
 				return err
 			}
-			s, err := dir.Import(cmd.Context(), genesis, func(im *archive.Importer) error {
+			s, err := dir.Import(cmd.Context(), func(im *archive.Importer) error {
 				im.TrustRotations(known)
 				return im.Read(cmd.Context(), input)
 			})
@@ -79,8 +75,6 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 	directory.add(cmd, p)
 	addKeys(cmd, &keys)
 	flagset.RequireString(cmd, &in, "in", "file to read, or - for stdin")
-	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
-		"hash of block 0, for a program without the chain's first version")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
 }

@@ -69,8 +69,5 @@ func (p *Program) clientTrust(genesis, hash string) (*schema.Trust, error) {
 		return nil, nil
 	}
 	zero, err := p.GivenGenesis(g, hash)
-	if err == nil && zero.IsZero() {
-		zero, err = p.GenesisHash(g)
-	}
 	return schema.NewTrust(g, zero), err
 }

@@ -75,10 +75,7 @@ func newInitCmd(p *Program) *cobra.Command {
 			if opts.App, err = flagset.ReadSection(app); err != nil {
 				return err
 			}
-			opts.Check = func(g *chain.Genesis) error {
-				_, err := p.GenesisHash(g)
-				return err
-			}
+			opts.Apps = p.Apps
 			res, err := p.Init(opts)
 			if err != nil {
 				return fmt.Errorf("init: %w", err)

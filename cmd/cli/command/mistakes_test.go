@@ -67,7 +67,7 @@ func newOopsCluster(t *testing.T, replicas, indexers int) *oopsCluster {
 	}
 	c.ok(c.Init(c.program.Program, []string{os.Args[0]}, config.InitOptions{
 		Out: dir, Nodes: 3, BasePort: base, Replicas: replicas, Indexers: indexers,
-		ChainVersion: "oops-1", Fund: fund,
+		ChainVersion: "oops-1", Apps: c.program.Apps, Fund: fund,
 	}))
 	c.processors = c.Nodes[:3]
 	c.ok(launch.Start(c.processors...))

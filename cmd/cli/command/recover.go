@@ -187,7 +187,6 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 		decision    decisionFlags
 		o           recovery.Options
 		from, force []string
-		genesisHash string
 		restored    string
 		asJSON      bool
 	)
@@ -208,10 +207,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			"--from adds the blocks of another source: the data directory of a stopped node or replica, or a\n" +
 			"file of `baton block export`.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			files, cfg, err := decision.open(p)
-			if err == nil && genesisHash != "" {
-				o.Genesis, err = p.GivenGenesis(files.Genesis, genesisHash)
-			}
+			_, cfg, err := decision.open(p)
 			if err != nil {
 				return err
 			}
@@ -222,7 +218,6 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 				if o.Origin, err = readOrigin(restored); err != nil {
 					return fmt.Errorf("--restored: %w", err)
 				}
-				o.Genesis = o.Origin.Genesis
 				from = append([]string{filepath.Join(restored, restoredChain)}, from...)
 			}
 			for _, name := range from {
@@ -250,8 +245,6 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 	cmd.Flags().StringSliceVar(&o.Lost, "lost", nil, "ids of the members whose machines are lost for good")
 	cmd.Flags().StringVar(&restored, "restored", "", "directory of baton restore")
 	cmd.Flags().StringArrayVar(&from, "from", nil, "data directory or exported file; may be repeated")
-	cmd.Flags().StringVar(&genesisHash, "genesis-hash", "",
-		"hash of block 0, for a program without the chain's first version")
 	cmd.Flags().StringSliceVar(&force, "force", nil,
 		"refusals to overrule, as their messages name them: listener, key, stale, tail")
 	flagset.AddJSON(cmd, &asJSON)

@@ -174,7 +174,6 @@ func (f *restoreFlags) writeNodes(v *verifiedState) (*config.Restored, error) {
 		c.Sync.Mode = settings.ModeState
 	}
 	c.Sync.Pin = settings.Pin{}
-	c.Sync.GenesisRoot = v.state.Zero.Header.StateRoot.String()
 	return f.program.Restore(&bundle, c, f.hosts, f.out)
 }
 

@@ -161,13 +161,78 @@ func TestRestoreAfterUpgrades(t *testing.T) {
 	}
 	old.backUp(0)
 	old.stop()
-	next, restore := old.successor(2)
-	clitest.MustHave(t, next.fails(restore...), "the chain runs c")
-	next.program = program("c")
+	for _, hosts := range []int{1, 2} { // a rehearsal has one host, and no other node to ask for anything
+		next, restore := old.successor(hosts)
+		clitest.MustHave(t, next.fails(restore...), "the chain runs c")
+		next.program = program("c")
+		next.good(restore...)
+		next.recoverAll("--versions", "c")
+		next.pay()
+		next.wantPaid(4)
+		next.stop()
+	}
+}
+
+// A release changes the Genesis function long after block 0. Later, two data disks are lost.
+func TestRecoveryAfterChangedGenesis(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSiteOf(t, newLogbook(false), 3)
+	s.start("--no-supervise")
+	until(t, s.on(0, "status"), "3 of 3 voters")
+	s.pay()
+	s.stop()
+	s.program = New("baton", allModules, revisedLogbook{newLogbook(false).Apps[0]})
+	for _, i := range []int{1, 2} {
+		s.must(os.RemoveAll(s.file(i, "data")))
+		s.startNode(i, "--no-supervise")
+	}
+	s.awaitOthers()
+	s.good(s.on(0, "recover start --chain-id mine")...)
+	s.startNode(0, "--no-supervise")
+	s.pay()
+	s.wantPaid(2)
+}
+
+// revisedLogbook is a logbook whose Genesis function writes another entry.
+type revisedLogbook struct{ chain.App }
+
+func (revisedLogbook) Genesis(ctx *chain.Context, _ *chain.Genesis) error {
+	return ctx.Set([]byte("first"), []byte("revised page"))
+}
+
+// No node could execute block 1, so the cluster must not start.
+func TestNoBootstrapAfterChangedGenesis(t *testing.T) {
+	s := newSiteOf(t, newLogbook(false), 1)
+	s.program = New("baton", allModules, revisedLogbook{newLogbook(false).Apps[0]})
+	s.start("--no-supervise")
+	s.status("the node waits", func(st api.Status) bool { return strings.Contains(st.Health, "no permission") })
+	clitest.MustHave(t, s.fails(s.on(0, "bootstrap")...), "run `init` again")
+}
+
+// An edit invalidates the record of block 0. `config check` prints the new record, and a restore writes it.
+func TestEditedGenesisFile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	old := newSite(t, 1)
+	old.must(replace(old.dir+"/genesis.json", `"chain_id"`, `"tx_accesses": 5000, "chain_id"`))
+	old.newBackupKey()
+	var report struct{ Warnings []string }
+	clitest.ReadJSON(t, old.good(old.on(0, "config check --local --json")...), &report)
+	old.start()
+	old.pay()
+	old.backUp(0)
+	old.stop()
+
+	next, restore := old.successor(1)
 	next.good(restore...)
-	next.recoverAll("--versions", "c")
-	next.pay()
-	next.wantPaid(4)
+	files, err := next.program.Open(next.file(0, "config.json"))
+	next.must(err)
+	record, err := json.Marshal(files.Genesis.BlockZero)
+	next.must(err)
+	clitest.MustHave(t, strings.Join(report.Warnings, "\n"), `"block0": `+string(record))
 }
 
 // logbook is a ledger with a message that emits an event. After a bad fix, that message and its genesis panic.

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -128,21 +128,19 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 	}
 
 	// A program that has only a later version of the application still exports and verifies the directory.
-	later := New("baton", allModules, shop{version: "later"})
+	later := New("baton", allModules, chain.Renamed(chain.Ledger{}, []string{"later"})...)
 	fill := []string{"import", "--in", still, "--data-dir", filepath.Join(t.TempDir(), "data")}
 	for want, args := range map[string][]string{
 		"blocks 1 to 1":             {"export", "--out", still + "2"},
 		"1 signed":                  {"verify"},
 		"no code":                   {"verify", "--execute"},
-		"use --genesis-hash with":   fill,
-		"--genesis-hash: ":          append(slices.Clone(fill), "--genesis-hash", "x"),
-		"starts with a later state": append(slices.Clone(fill), "--genesis-hash", zero.String()),
+		"starts with a later state": fill,
 	} {
 		_, stdout, stderr := later.run(t, append([]string{"block", args[0], "--config", conf}, args[1:]...)...)
 		clitest.MustHave(t, stdout+stderr, want)
 	}
-	clitest.MustHave(t, refused(t, append(append([]string{"block"}, fill...), "--genesis", genesis, "--genesis-hash",
-		strings.Repeat("1", 64))...), "--genesis-hash is 1111")
+	clitest.MustHave(t, refused(t, "block", "show", "1", "--config", conf, "--genesis-hash", strings.Repeat("1", 64)),
+		"--genesis-hash is 1111", zero.String())
 
 	foreign, _ := cluster(t)
 	clitest.MustHave(t, refused(t, "block", "export", "--out", live+"2", "--data-dir",

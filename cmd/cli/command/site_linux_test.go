@@ -155,13 +155,19 @@ func (s *site) recoverAll(flags ...string) {
 	for i := 1; i < len(s.hosts); i++ {
 		s.startNode(i, flags...)
 	}
+	s.awaitOthers()
+	clitest.MustHave(s.t, s.good(s.recoverCommand(0)...), "was formed by node1")
+	s.startNode(0, flags...)
+}
+
+// awaitOthers waits until all other nodes respond to the first one.
+func (s *site) awaitOthers() {
+	s.t.Helper()
 	eventually(s.t, "the other nodes answer", func() bool {
 		return !slices.ContainsFunc(s.hosts[1:], func(host string) bool {
 			return !strings.Contains(s.good(s.on(0, "recover show")...), host+":7001  node")
 		})
 	})
-	clitest.MustHave(s.t, s.good(s.recoverCommand(0)...), "was formed by node1")
-	s.startNode(0, flags...)
 }
 
 // Three of five machines are lost, and the survivor on which the operator begins lacks a block.

@@ -312,8 +312,8 @@ func (f *TxFlags) chain() (client.Chain, error) {
 		return known, fmt.Errorf("--chain-id is %q, but the chain of %s is %q", f.chainID, f.Genesis, g.ChainID)
 	}
 	known.ID = g.ChainID
-	if known.Genesis, err = f.API.program.GenesisHash(g); errors.Is(err, chain.ErrNoCode) {
-		err = fmt.Errorf("--genesis %s: %w: give the hash of block 0 instead, %s", f.Genesis, err,
+	if known.Genesis, err = f.API.program.GenesisHash(g, nil); errors.Is(err, chain.ErrNoCode) {
+		err = fmt.Errorf("--genesis %s: %w; or give the hash of block 0 instead, %s", f.Genesis, err,
 			operator.WhereGenesisIs)
 	}
 	return known, err

@@ -85,7 +85,7 @@ func TestVerifyWithAnOlderProgram(t *testing.T) {
 	}
 }
 
-// After an upgrade the program may drop the first version. A new replica then gets block 0 and a state from others.
+// After an upgrade the program may drop the first version. A new replica then gets a state from others.
 func TestNewReplicaWithoutTheFirstVersion(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")

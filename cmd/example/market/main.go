@@ -22,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/cmd/example/shop"
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/settings"
@@ -93,7 +94,7 @@ func startNodes(ctx context.Context, cluster *launch.Cluster, dir, origin string
 		return err
 	}
 	if err := cluster.Init(config.Program{Name: "shop"}, []string{self}, config.InitOptions{
-		Out: dir, BasePort: port, ChainVersion: shop.New().CodeVersion(),
+		Out: dir, BasePort: port, ChainVersion: shop.New().CodeVersion(), Apps: []chain.App{shop.New()},
 		Fund: map[string]map[string]string{hex.EncodeToString(bank): {"native": "1000000000", "gold": "1000000000"}},
 
 		Listeners: config.KofN{K: 1, N: 1}, Approvers: config.KofN{K: 1, N: 1}, Submitters: 1,

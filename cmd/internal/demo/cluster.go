@@ -51,6 +51,7 @@ func newCluster(ctx context.Context, opts Options, files config.InitOptions) (_ 
 	}
 	files.BasePort = base
 	files.ChainVersion = opts.App.CodeVersion()
+	files.Apps = []chain.App{opts.App}
 	files.App = opts.Section
 	c := launch.NewCluster()
 	if err := c.Init(opts.Program, []string{opts.Binary}, files); err != nil {

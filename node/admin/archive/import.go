@@ -38,13 +38,12 @@ type Importer struct {
 	ex        *chain.Executor
 	signers   block.Signers // of the imported blocks, and of TrustRotations
 	opts      []merkle.Option
-	trusted   block.Hash       // see TrustGenesis
 	rotations []block.Rotation // see TrustRotations
 	// Blocks above the height lostAbove need a term above lostTerm, see RefuseLost.
 	lostAbove block.Height
 	lostTerm  uint64
 
-	genesis    *block.Block // nil until the first archive, if this program cannot make it
+	genesis    *block.Block
 	st         *chain.State // after the last executed block
 	saved      block.Height // height of the newest checkpoint
 	blocks     []*block.Block
@@ -66,11 +65,6 @@ func NewImporter(
 	return im, nil
 }
 
-// TrustGenesis sets the hash of block 0 for a program without the code of the chain's first version. It cannot make
-// block 0, and takes the one in the archive if that has this hash. Without the hash, nothing would tell whether a file
-// with a state is of this chain.
-func (im *Importer) TrustGenesis(hash block.Hash) { im.trusted = hash }
-
 // TrustRotations adds rotations of the processor key that the archives may lack. Then a replaced key cannot sign an
 // archive that goes beyond its rotation. Read verifies them.
 func (im *Importer) TrustRotations(rotations []block.Rotation) { im.rotations = rotations }
@@ -85,24 +79,12 @@ func (im *Importer) begin(ctx context.Context) error {
 	tip, hash := im.store.Tip()
 	empty := tip == 0 && hash.IsZero()
 	zero, st, err := im.ex.Genesis(im.store, im.opts...)
-	if errors.Is(err, chain.ErrNoCode) {
-		zero = nil
-		st = nil
-		err = nil // the first archive has it
-		if !empty {
-			if zero, err = im.store.Block(0); err == nil {
-				st, err = im.ex.AdoptGenesis(zero)
-			}
-		}
-	}
 	if err != nil {
 		return err
 	}
-	if zero != nil {
-		im.genesis = zero
-		im.st = st
-		im.signers = st.Signers()
-	}
+	im.genesis = zero
+	im.st = st
+	im.signers = st.Signers()
 	if im.store.Import() != blockstore.Importing {
 		if tip > 0 || im.store.Election() != nil || im.store.Import() != blockstore.ImportNone {
 			return ErrNotEmpty
@@ -111,11 +93,11 @@ func (im *Importer) begin(ctx context.Context) error {
 			return err
 		}
 	}
-	if zero == nil {
-		return nil
-	}
 	if empty {
-		return im.store.Write(blockstore.Batch{Append: []*block.Block{zero}})
+		if err := im.store.Write(blockstore.Batch{Append: []*block.Block{zero}}); err != nil {
+			return err
+		}
+		return im.store.NoteGenesis(im.ex.GenesisSource())
 	}
 	have, err := im.store.HashAt(0)
 	if err != nil {
@@ -129,27 +111,6 @@ func (im *Importer) begin(ctx context.Context) error {
 		im.signers = im.st.Signers()
 	}
 	return err
-}
-
-// adopt begins with block 0 of an archive.
-func (im *Importer) adopt(zero *block.Block) error {
-	if zero == nil || im.trusted.IsZero() {
-		return fmt.Errorf(
-			"%w: this program has %v and not the chain's first version, so it needs an archive with block 0, and the "+
-				"hash of that block",
-			chain.ErrNoCode, im.ex.CodeVersions())
-	}
-	if have := zero.Hash(); have != im.trusted {
-		return fmt.Errorf("%w: the archive's genesis is %v, the chain's is %v", ErrRefused, have, im.trusted)
-	}
-	st, err := im.ex.AdoptGenesis(zero)
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrRefused, err)
-	}
-	im.genesis = zero
-	im.st = st
-	im.signers = st.Signers()
-	return im.store.Write(blockstore.Batch{Append: []*block.Block{zero}})
 }
 
 // resume restores the state after the newest committed block.
@@ -189,12 +150,7 @@ func (im *Importer) load(cp blockstore.Checkpoint) (err error) {
 func (im *Importer) State() *chain.State { return im.st }
 
 // Height returns the height of the last imported block.
-func (im *Importer) Height() block.Height {
-	if im.st == nil {
-		return 0
-	}
-	return im.st.Height()
-}
+func (im *Importer) Height() block.Height { return im.st.Height() }
 
 // Read imports an archive. It compares blocks that the store already has. Without a state, the archive must start at
 // most one block above the store's last block.
@@ -215,11 +171,6 @@ func (im *Importer) Read(ctx context.Context, r io.Reader) error {
 
 func (im *Importer) read(ctx context.Context, a *Reader) error {
 	head := a.Header()
-	if im.genesis == nil {
-		if err := im.adopt(head.Zero); err != nil {
-			return err
-		}
-	}
 	switch {
 	case head.Genesis != im.genesis.Hash():
 		return fmt.Errorf("%w: the archive is of chain %q with genesis %v, the genesis file's is %v", ErrRefused,
@@ -376,9 +327,6 @@ func (im *Importer) execute(ctx context.Context, e Entry) error {
 		}
 		return im.checkStored(b)
 	}
-	if err := im.makeGenesisState(ctx); err != nil {
-		return fmt.Errorf("%w: use another program, or an archive that starts with a later state", err)
-	}
 	st, err := im.ex.Apply(im.st, b)
 	if chain.IsRefusal(err) {
 		return fmt.Errorf("%w: %w; only a new directory that begins with a later state can pass it",
@@ -405,19 +353,6 @@ func (im *Importer) execute(ctx context.Context, e Entry) error {
 		return nil
 	}
 	return im.flush(ctx)
-}
-
-// makeGenesisState replaces an adopted state by the real one, on which block 1 can be executed.
-func (im *Importer) makeGenesisState(ctx context.Context) error {
-	if !im.st.Adopted() {
-		return nil
-	}
-	_, st, err := im.ex.ExecuteGenesis(im.store, im.opts...)
-	if err != nil {
-		return err
-	}
-	im.st = st
-	return im.save(ctx, st.Map()) // an interrupted import continues from here
 }
 
 // flush writes the pending blocks, their signatures and their commit in one batch. It then saves the state if a

@@ -59,8 +59,8 @@ func switched(t *testing.T, g *chain.Genesis) *blockstore.Store {
 	return s
 }
 
-// A program that has only the second version of a chain imports it from the state on. It needs to know the hash of
-// block 0.
+// A program that has only the second version of a chain imports it from the state on. It takes block 0 from the
+// genesis file.
 func TestImportWithoutTheFirstVersion(t *testing.T) {
 	g := genesis()
 	g.ChainVersion = "a"
@@ -70,7 +70,13 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	whole, newest := export(t, src, Range{}), export(t, src, Range{State: true})
-	run := func(fs vfs.FS, trusted block.Hash, read func(*Importer) error) error {
+	if err := g.RecordBlockZero(shop{version: "a"}); err != nil {
+		t.Fatal(err)
+	}
+	recorded := g.BlockZero
+	otherRoot := chain.BlockZeroRecord{Source: recorded.Source, StateRoot: block.Hash{1}}
+	run := func(fs vfs.FS, record chain.BlockZeroRecord, read func(*Importer) error) error {
+		g.BlockZero = record
 		ex, err := chain.New(g, shop{version: "b"})
 		if err != nil {
 			t.Fatal(err)
@@ -79,9 +85,8 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 		defer closed(t, s)
 		im, err := NewImporter(t.Context(), s, ex, limits())
 		if err != nil {
-			t.Fatal(err)
+			return err
 		}
-		im.TrustGenesis(trusted)
 		if err := read(im); err != nil {
 			return err
 		}
@@ -95,29 +100,29 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 		return func(im *Importer) error { return im.Read(t.Context(), bytes.NewReader(archive)) }
 	}
 	for name, tt := range map[string]struct {
-		trusted block.Hash
-		read    func(*Importer) error
-		want    error
+		record chain.BlockZeroRecord
+		read   func(*Importer) error
+		want   error
 	}{
-		"state": {zero, file(newest), nil},
-		"state twice": {zero, func(im *Importer) error {
+		"state": {recorded, file(newest), nil},
+		"state twice": {recorded, func(im *Importer) error {
 			return errors.Join(file(newest)(im), file(newest)(im))
 		}, nil},
-		"unknown hash": {block.Hash{}, file(newest), chain.ErrNoCode},
-		"another hash": {block.Hash{1}, file(newest), ErrRefused},
-		"first blocks": {zero, file(whole), chain.ErrNoCode},
+		"no record":    {chain.BlockZeroRecord{}, file(newest), chain.ErrNoCode},
+		"another root": {otherRoot, file(newest), ErrRefused},
+		"first blocks": {recorded, file(whole), chain.ErrNoCode},
 	} {
-		if err := run(vfs.NewMem(), tt.trusted, tt.read); !errors.Is(err, tt.want) {
+		if err := run(vfs.NewMem(), tt.record, tt.read); !errors.Is(err, tt.want) {
 			t.Errorf("%s: %v, want %v", name, err, tt.want)
 		}
 	}
 
-	// After a failed import the directory has block 0, and its hash is not needed any more.
+	// After a failed import the directory has block 0, and the record is not needed any more.
 	fs := vfs.NewMem()
-	if err := run(fs, zero, file(whole)); !errors.Is(err, chain.ErrNoCode) {
+	if err := run(fs, recorded, file(whole)); !errors.Is(err, chain.ErrNoCode) {
 		t.Fatal(err)
 	}
-	if err := run(fs, block.Hash{}, file(newest)); err != nil {
+	if err := run(fs, chain.BlockZeroRecord{}, file(newest)); err != nil {
 		t.Error(err)
 	}
 }

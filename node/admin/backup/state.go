@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/ed25519"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -38,7 +39,7 @@ func (k Key) opens(prefix string) bool {
 // Trust has what [Survey.Open] judges a state by.
 type Trust struct {
 	Key Key
-	// Apps and Modules are those of the program. No function of an App that executes anything is called.
+	// Apps and Modules are those of the program. No result of an App is needed, see PROTOCOL F7.
 	Apps    []chain.App
 	Modules []chain.Module
 	// Rotations are the key rotations that the operator knows of, in addition to those in the backup store.
@@ -120,7 +121,9 @@ func (s *State) read(file io.Reader, t Trust) error {
 	if err != nil {
 		return err
 	}
-	s.executor.AssumeGenesis(s.Zero.Header.StateRoot)
+	if err := s.recordBlockZero(genesis, t); err != nil {
+		return err
+	}
 	if s.signers, err = h.signers(genesis.Signers()); err != nil || h.genesis != s.Zero.Hash() {
 		return damaged(cmp.Or(err, errors.New("its head has another block 0")))
 	}
@@ -209,6 +212,21 @@ func (s *State) checkRotations(other block.Signers, sameHistory bool) error {
 		return fmt.Errorf("%w: block %d has another key", ErrRevoked, height)
 	}
 	return nil
+}
+
+// recordBlockZero makes the genesis file record the state's block 0, to which the state's signed block links. The file
+// may lack a record, and the hash in the backup key does not cover it.
+func (s *State) recordBlockZero(genesis *chain.Genesis, t Trust) (err error) {
+	record := chain.BlockZeroRecord{Source: t.Key.Source, StateRoot: s.Zero.Header.StateRoot}
+	if genesis.BlockZero == record {
+		return nil
+	}
+	genesis.BlockZero = record
+	if s.Genesis, err = json.MarshalIndent(genesis, "", "  "); err != nil {
+		return err
+	}
+	s.executor, err = chain.New(genesis, t.Apps...)
+	return err
 }
 
 // addAddresses adds the addresses in the highest good state of each prefix to the origin of a state. Members may have

@@ -56,7 +56,6 @@ type Agent struct {
 	stored   atomic.Pointer[keyList] // see keys
 	recorded cluster.StoredPeers     // the file in meta_dir, which outlasts the loss of the data directory
 	marked   core.HighWaterMark      // the marker at the start; a recovery must exceed its term (R3.5)
-	genesis  block.Hash              // set by Start, so that an empty directory can verify a grant
 
 	mu        sync.Mutex
 	state     State
@@ -73,8 +72,7 @@ type sighting struct {
 	at time.Time
 }
 
-// NewAgent returns the agent of a node. It returns [ErrHalted] if the node must not run. With a nil member
-// the agent only answers for a node that cannot start yet.
+// NewAgent returns the agent of a node. It returns [ErrHalted] if the node must not run.
 func NewAgent(cfg Config, store *blockstore.Store, member Member) (*Agent, error) {
 	a, err := newAgent(cfg, store)
 	if err != nil {

@@ -200,10 +200,9 @@ func (a *Agent) outranks(s *NodeStatus) bool {
 	if r.Serial <= max(before.Newest().Serial, a.keys().Newest().Serial, a.cfg.Keys.Serial()) {
 		return false
 	}
-	genesis := a.genesis
-	if zero, err := a.store.Block(0); err == nil {
-		genesis = zero.Hash()
+	zero, err := a.cfg.Executor.BlockZero(a.store)
+	if err == nil {
+		_, err = before.Append(zero.Hash(), r)
 	}
-	_, err := before.Append(genesis, r)
 	return err == nil
 }

@@ -47,7 +47,7 @@ func (a *Agent) prepare(ctx context.Context, intent Intent, o *Options) error {
 		return err
 	}
 	for _, s := range o.Sources {
-		if err := a.read(ctx, s, o.Genesis); err != nil {
+		if err := a.read(ctx, s); err != nil {
 			return fmt.Errorf("%s: %w", s.Name, err)
 		}
 		if end, err = a.execute(o.Force.Tail); err != nil { //nolint:contextcheck // its writes are not interrupted
@@ -126,9 +126,9 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 }
 
 // read adds the blocks of a source that the directory lacks.
-func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
+func (a *Agent) read(ctx context.Context, s Source) error {
 	if s.Directory == nil {
-		return a.importing(ctx, genesis, func(im *archive.Importer) error {
+		return a.importing(ctx, func(im *archive.Importer) error {
 			err := im.Read(ctx, bufio.NewReader(s.Archive))
 			if errors.Is(err, archive.ErrGap) {
 				return fmt.Errorf("%w: name an archive with the blocks in between; or else, for an archive with a "+
@@ -156,7 +156,7 @@ func (a *Agent) read(ctx context.Context, s Source, genesis block.Hash) error {
 }
 
 // importing lets read add final blocks to the directory.
-func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*archive.Importer) error) error {
+func (a *Agent) importing(ctx context.Context, read func(*archive.Importer) error) error {
 	if err := a.store.SetImport(blockstore.Importing); err != nil {
 		return err
 	}
@@ -164,7 +164,6 @@ func (a *Agent) importing(ctx context.Context, genesis block.Hash, read func(*ar
 	if err != nil {
 		return err
 	}
-	im.TrustGenesis(genesis)
 	if f := a.state.Formation; f != nil {
 		im.RefuseLost(f.Tip.Height, uint64(f.Term))
 	}
@@ -194,7 +193,7 @@ func (a *Agent) adoptFinal(ctx context.Context, own, other *NodeStatus, from loc
 		return fmt.Errorf("it ends with block %d, but lacks blocks that link it to block %d of this directory: move "+
 			"this directory away, keep it, and run `recover start` again", other.Final.Height, own.Final.Height)
 	}
-	return a.importing(ctx, other.Genesis, func(im *archive.Importer) error {
+	return a.importing(ctx, func(im *archive.Importer) error {
 		if other.Final.Height == 0 {
 			return nil // the importer has written block 0
 		}

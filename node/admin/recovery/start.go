@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -24,9 +25,6 @@ type Options struct {
 	Lost []string
 	// Sources are read in their order.
 	Sources []Source
-	// Genesis is the hash of block 0. Only a program without the chain's first version needs it, for an empty
-	// directory.
-	Genesis block.Hash
 	// Origin is set if the files of all machines are new, restored from a backup.
 	Origin *Origin
 	Force  Force
@@ -72,7 +70,9 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 		return nil, err
 	}
 	own := local[0]
-	a.genesis = a.cfg.genesisOf(local, o)
+	if _, err := a.cfg.Executor.BlockZero(a.genesisStore(own, o)); err != nil { // the executor keeps it for later steps
+		return nil, err
+	}
 	callers, err := a.awaitCallers(ctx, o)
 	if err != nil {
 		return nil, err
@@ -162,20 +162,14 @@ func (a *Agent) localStatuses(o *Options) ([]*NodeStatus, error) {
 	return local, nil
 }
 
-// genesisOf returns the hash of block 0 from the directories of this machine, from the operator, or else from the
-// application. It is zero if none of them has it.
-func (c *Config) genesisOf(local []*NodeStatus, o *Options) block.Hash {
-	for _, s := range local {
-		if !s.Genesis.IsZero() {
-			return s.Genesis
+// genesisStore returns this node's data directory or, if that is empty, the first directory among the sources.
+func (a *Agent) genesisStore(own *NodeStatus, o *Options) chain.GenesisStore {
+	for _, s := range o.Sources {
+		if s.Directory != nil && own.Genesis.IsZero() {
+			return s.Directory
 		}
 	}
-	if o.Genesis.IsZero() {
-		if zero, _, err := c.Executor.Genesis(nil); err == nil { // the import of an archive reports the error
-			return zero.Hash()
-		}
-	}
-	return o.Genesis
+	return a.store
 }
 
 // formationsOf returns the earlier recoveries that some directories remember.

@@ -68,8 +68,8 @@ type NodeStatus struct {
 	Leader string `json:"leader,omitempty"`
 	// Waiting is why the node takes no part in a cluster.
 	Waiting string `json:"waiting,omitempty"`
-	// Halted is set if the process responds but is not running a node: either it is a [HaltedNode], or it is still
-	// waiting for block 0. The chain of a halted directory does not change.
+	// Halted is set if the process responds but is not running a node: it is a [HaltedNode]. The chain of a halted
+	// directory does not change.
 	Halted bool `json:"halted,omitempty"`
 	// Root has the newest rotation that the root keys have granted, after the previous rotation if there is one.
 	Root []block.Rotation `json:"root,omitempty"`

@@ -68,9 +68,8 @@ type Base struct {
 	admin     *server.Admin
 	services  []Service
 
-	cfg     *Config
-	files   Files
-	genesis execution.GenesisSource
+	cfg   *Config
+	files Files
 
 	ctx         context.Context // of all tasks
 	cancel      context.CancelFunc
@@ -106,12 +105,11 @@ type Role struct {
 	Blocks, States *statesync.Client
 }
 
-// Open opens the data directory. genesis is asked if this program cannot make block 0. cfg must be valid; Open
-// keeps it.
-func Open(cfg *Config, files Files, genesis execution.GenesisSource) (_ *Base, err error) {
+// Open opens the data directory. cfg must be valid; Open keeps it.
+func Open(cfg *Config, files Files) (_ *Base, err error) {
 	b := &Base{
 		Leaders: cluster.NewLeaderHistory(time.Now()), Metrics: prometheus.NewRegistry(),
-		cfg: cfg, files: files, genesis: genesis,
+		cfg: cfg, files: files,
 		up: make(chan struct{}), fatal: make(chan error, 1),
 	}
 	b.Backend = &Backend{base: b}
@@ -150,20 +148,14 @@ func (b *Base) Logger(part string) zerolog.Logger {
 	return b.cfg.Logger.With().Str("part", part).Logger()
 }
 
-// MakeGenesis makes block 0 from the genesis file. A program without its code asks other nodes.
-func (b *Base) MakeGenesis() (*block.Block, error) {
-	genesis, _, err := b.Executor.Genesis(nil)
-	if errors.Is(err, chain.ErrNoCode) {
-		return b.genesis.AskGenesis()
-	}
-	return genesis, err
-}
+// MakeGenesis returns block 0 for the repair of a corrupt copy.
+func (b *Base) MakeGenesis() (*block.Block, error) { return b.Executor.BlockZero(nil) }
 
 // ExecutionConfig returns the settings of a node that neither votes nor signs.
 func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 	return execution.Config{
 		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: statesync.Pinned(b.cfg.Sync.Pin), MayObserve: true,
-		Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Genesis: b.genesis, Owner: b, Observer: o,
+		Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Observer: o,
 		Supervisor: b.cfg.Supervisor, Monitor: b.Monitor, Metrics: b.Metrics, Stopping: b.ctx.Done(),
 		Logger: b.cfg.Logger,
 	}

@@ -44,9 +44,8 @@ type Config struct {
 	Metrics prometheus.Registerer
 
 	// MayObserve means that this node has no vote, so its program may lack the code of the present blocks (PROTOCOL
-	// U4). Genesis asks the other nodes for block 0, which such a program cannot make.
+	// U4).
 	MayObserve bool
-	Genesis    GenesisSource
 
 	// Backpressure bounds how far execution runs ahead of the finalizer. The zero value stands for DefaultBackpressure.
 	Backpressure Backpressure
@@ -110,11 +109,6 @@ type Cluster interface {
 type Owner interface {
 	// Fail stops the node with an error.
 	Fail(err error)
-}
-
-// GenesisSource asks other nodes for block 0.
-type GenesisSource interface {
-	AskGenesis() (*block.Block, error)
 }
 
 // Supervisor outlives the process of a node, and remembers the work of the application in which earlier processes

@@ -138,8 +138,9 @@ func (e *Engine) rehearsalStart(end *chain.State, blocks block.Height) (*chain.S
 		return nil, fmt.Errorf("look for stored states: %w", err)
 	}
 	if last == 0 && end.Height() <= blocks && store.Base() <= 1 {
-		// The application's Genesis may have changed since a restore. Then a stored state is left.
-		if _, st, err := e.cfg.Executor.ExecuteGenesis(store, merkle.WithCacheBytes(rehearsalCache)); err == nil {
+		// The application's Genesis may have changed since block 0. Then only a stored state will do.
+		_, st, err := e.cfg.Executor.Genesis(store, merkle.WithCacheBytes(rehearsalCache))
+		if err == nil && !st.Adopted() {
 			return st, nil
 		}
 	}

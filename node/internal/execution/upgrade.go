@@ -34,7 +34,7 @@ func (e *Engine) Initiate(p *chain.Proposal) {
 	e.signal()
 }
 
-// ErrNoState is returned by [MissingCode] while a node with sync.genesis_root waits for its first state.
+// ErrNoState is returned by [MissingCode] while a node that cannot reproduce block 0 waits for its first state.
 var ErrNoState = errors.New("this node has not fetched a state yet")
 
 // MissingCode returns why this node cannot execute the block after a state, nil if it can.

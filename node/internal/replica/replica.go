@@ -97,7 +97,7 @@ func New(cfg Config) (*Replica, error) {
 		}
 	}
 	r := &Replica{cfg: cfg, log: cfg.Logger}
-	if r.base, err = base.Open(&r.cfg.Config, base.ShareFiles(files), (*processors)(r)); err != nil {
+	if r.base, err = base.Open(&r.cfg.Config, base.ShareFiles(files)); err != nil {
 		return nil, err
 	}
 	if err := r.makeParts(); err != nil {

@@ -29,9 +29,7 @@ func (d Dir) OpenStopped(ctx context.Context) (*blockstore.Reader, error) {
 	return blockstore.OpenReader(nil, d.Path)
 }
 
-// StoredGenesis returns the hash of block 0 in the open directory, which must match the genesis file. A program that
-// cannot make the block compares what it can without the code, which is everything but the application's part of the
-// state.
+// StoredGenesis returns the hash of block 0 in the open directory, which must match the genesis file.
 func (d Dir) StoredGenesis(r *blockstore.Reader) (block.Hash, error) {
 	if r.Empty() {
 		return block.Hash{}, errors.New("the directory has no chain")
@@ -41,15 +39,7 @@ func (d Dir) StoredGenesis(r *blockstore.Reader) (block.Hash, error) {
 		return block.Hash{}, err
 	}
 	have := stored.Hash()
-	want, err := d.Binary.GenesisHash(d.Genesis)
-	if errors.Is(err, chain.ErrNoCode) {
-		executor, err := chain.New(d.Genesis, d.Binary.Apps...)
-		if err != nil {
-			return have, err
-		}
-		_, err = executor.AdoptGenesis(stored)
-		return have, err
-	}
+	want, err := d.Binary.GenesisHash(d.Genesis, r)
 	if err == nil && have != want {
 		err = fmt.Errorf("the directory belongs to another chain: its genesis is %s, the genesis file's is %s", have,
 			want)

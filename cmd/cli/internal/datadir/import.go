@@ -8,17 +8,15 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/host"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// Import fills an empty directory, or continues an interrupted import. genesis is the result of
-// [operator.Binary.GivenGenesis]. read passes the data to the importer, which verifies all of it.
-func (d Dir) Import(ctx context.Context, genesis block.Hash, read func(*archive.Importer) error,
-) (s archive.Summary, err error) {
+// Import fills an empty directory, or continues an interrupted import. read passes the data to the importer, which
+// verifies all of it.
+func (d Dir) Import(ctx context.Context, read func(*archive.Importer) error) (s archive.Summary, err error) {
 	executor, err := chain.New(d.Genesis, d.Binary.Apps...)
 	if err != nil {
 		return s, err
@@ -33,7 +31,6 @@ func (d Dir) Import(ctx context.Context, genesis block.Hash, read func(*archive.
 	if err != nil {
 		return s, err
 	}
-	im.TrustGenesis(genesis)
 	if err := read(im); errors.Is(err, chain.ErrNondeterministic) {
 		return s, fmt.Errorf("%w: make one with `block export --state` on a running node", err)
 	} else if err != nil {

@@ -15,8 +15,8 @@ import (
 // also executes all committed blocks again, in memory. Damage is listed in the report. An error means that the
 // directory could not be judged.
 func (d Dir) Verify(ctx context.Context, keys operator.KeysFile, execute bool) (*blockstore.Report, error) {
-	hash, err := d.Binary.GenesisHash(d.Genesis)
-	if err != nil && !errors.Is(err, chain.ErrNoCode) { // without the code the hash of block 0 is not known
+	hash, err := d.Binary.GenesisHash(d.Genesis, operator.StoppedDir(d.Path))
+	if err != nil && !errors.Is(err, chain.ErrNoCode) { // the hash of block 0 stays unknown
 		return nil, err
 	}
 	signers, err := d.mergedSigners(keys)
@@ -68,7 +68,7 @@ func (d Dir) execute(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	_, st, err := executor.Genesis(nil)
+	_, st, err := executor.Genesis(r)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
@@ -63,8 +64,7 @@ func (b *Binary) openFiles(path string, cfg *config.Config) (*config.Node, error
 }
 
 // OpenNode is [Binary.Open] for a node that is about to start. If the node has no chain yet, the processor key must
-// match the genesis file, and the program needs the code for the chain's first version or other nodes that have
-// block 0.
+// match the genesis file.
 func (b *Binary) OpenNode(file string) (*config.Node, error) {
 	cfg, err := b.Load(file)
 	if err != nil {
@@ -79,12 +79,10 @@ func (b *Binary) OpenLoadedNode(file string, cfg *config.Config) (*config.Node, 
 	if err != nil {
 		return nil, err
 	}
-	empty := !n.Config.HasData()
-	canAskOthers := n.Config.Replica() || len(n.Config.Peer.Peers) > 1
-	if _, err := b.Executor(n.Genesis); err != nil && (!errors.Is(err, chain.ErrNoCode) || empty && !canAskOthers) {
+	if _, err := chain.New(n.Genesis, b.Apps...); err != nil {
 		return nil, fmt.Errorf("genesis %s: %w", n.Config.Paths().Genesis, err)
 	}
-	if !n.Config.Replica() && empty {
+	if !n.Config.Replica() && !n.Config.HasData() {
 		return n, n.CheckProcessorKey()
 	}
 	return n, nil
@@ -119,48 +117,55 @@ func (b *Binary) Executor(g *chain.Genesis) (*chain.Executor, error) {
 	return e, err
 }
 
-// GenesisHash returns the hash of block 0. The error is [chain.ErrNoCode] if the program lacks the code of the chain's
-// first version.
-func (b *Binary) GenesisHash(g *chain.Genesis) (block.Hash, error) {
-	executor, err := b.Executor(g)
+// GenesisHash returns the hash of [chain.Executor.BlockZero], with the errors of that method. dir may be nil.
+func (b *Binary) GenesisHash(g *chain.Genesis, dir chain.GenesisStore) (block.Hash, error) {
+	executor, err := chain.New(g, b.Apps...)
 	if err != nil {
 		return block.Hash{}, err
 	}
-	zero, _, err := executor.Genesis(nil)
+	zero, err := executor.BlockZero(dir)
 	if err != nil {
 		return block.Hash{}, err
 	}
 	return zero.Hash(), nil
 }
 
+// StoppedDir is the path of a data directory as a [chain.GenesisStore]. The directory contributes nothing if it is
+// missing, unreadable or in use.
+type StoppedDir string
+
+// GenesisFrom implements [chain.GenesisStore].
+func (d StoppedDir) GenesisFrom(source [32]byte) (*block.Block, error) {
+	r, err := blockstore.OpenReader(nil, string(d))
+	if err != nil {
+		return nil, nil //nolint:nilerr // the commands that need the directory report this
+	}
+	b, err := r.GenesisFrom(source)
+	return b, errors.Join(err, r.Close())
+}
+
 // WhereGenesisIs is a hint for the users of a program that cannot compute the hash of block 0.
 const WhereGenesisIs = `which is "genesis" in /v1/status of each node`
 
-// GivenGenesis returns the hash of block 0 that a user gives as text, or zero for no text. A program without the code
-// of the chain's first version needs the text, and any other program compares it.
+// GivenGenesis returns the hash of block 0, and checks it against the hash that a user has given as text, if any. The
+// text is required only if the genesis file does not record block 0 and the program lacks the chain's first version.
 func (b *Binary) GivenGenesis(g *chain.Genesis, text string) (block.Hash, error) {
-	_, err := b.Executor(g)
+	hash, err := b.GenesisHash(g, nil)
 	noCode := errors.Is(err, chain.ErrNoCode)
 	switch {
-	case err != nil && !noCode:
-		return block.Hash{}, err
 	case text == "" && noCode:
-		return block.Hash{}, fmt.Errorf("%w: use --genesis-hash with the hash of block 0, %s", err, WhereGenesisIs)
-	case text == "":
-		return block.Hash{}, nil
+		return hash, fmt.Errorf("%w; or use --genesis-hash with the hash of block 0, %s", err, WhereGenesisIs)
+	case text == "" || err != nil && !noCode:
+		return hash, err
 	}
 	given, err := block.ParseHash(text)
 	if err != nil {
 		return given, fmt.Errorf("--genesis-hash: %w", err)
 	}
-	if noCode {
-		return given, nil
+	if !noCode && given != hash {
+		return given, fmt.Errorf("--genesis-hash is %s, but the genesis file's is %s", given, hash)
 	}
-	hash, err := b.GenesisHash(g)
-	if err == nil && given != hash {
-		err = fmt.Errorf("--genesis-hash is %s, but the genesis file's is %s", given, hash)
-	}
-	return given, err
+	return given, nil
 }
 
 // withStoredPeers returns the settings of a node with the peers of its newest configuration: the config file does not

@@ -34,8 +34,8 @@ func (n *Node) compareWithCluster(ctx context.Context, files *config.Node) Compa
 	}
 	cfg := withStoredPeers(files)
 	own := cfg.Settings(files.GossipKeys)
-	own.Genesis, _ = n.Binary.GenesisHash(files.Genesis) // zero for a program without the first version
-	by := map[string][]string{}                          // the nodes that have each difference
+	own.Genesis, _ = n.Binary.GenesisHash(files.Genesis, nil) // zero if it is unknown
+	by := map[string][]string{}                               // the nodes that have each difference
 	fatal := map[string]bool{}
 	for _, a := range answers {
 		var texts []string

@@ -2,6 +2,7 @@ package operator
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/cmd/cli/internal/host"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
@@ -32,15 +34,7 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 	if err != nil {
 		return nil, err
 	}
-	if files.Config.Sync.GenesisRoot == "" {
-		_, err = n.Binary.GenesisHash(files.Genesis) // the application reads its section
-	}
-	// A replica never begins a chain: it gets block 0 from the processors.
-	if errors.Is(err, chain.ErrNoCode) && !files.Config.HasData() && !files.Config.Replica() {
-		err = fmt.Errorf("%w; so this node can only join others that run the chain", err)
-	} else if errors.Is(err, chain.ErrNoCode) {
-		err = nil
-	}
+	genesisWarnings, err := n.Binary.checkBlockZero(files)
 	if err != nil {
 		return nil, fmt.Errorf("genesis %s: %w", files.Config.Paths().Genesis, err)
 	}
@@ -61,9 +55,35 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 		return nil, fmt.Errorf("%s does not fit the running cluster: %w", n.ConfigFile, err)
 	}
 	return &ConfigReport{
-		OK: true, ChainID: files.Genesis.ChainID, Config: files.Config, Warnings: n.Binary.configWarnings(files),
-		Comparison: others,
+		OK: true, ChainID: files.Genesis.ChainID, Config: files.Config, Comparison: others,
+		Warnings: append(n.Binary.configWarnings(files), genesisWarnings...),
 	}, nil
+}
+
+// checkBlockZero returns an error if the node could not obtain block 0, and a warning if the genesis file does not
+// record it.
+func (b *Binary) checkBlockZero(files *config.Node) (warnings []string, _ error) {
+	executor, err := chain.New(files.Genesis, b.Apps...)
+	if _, statErr := os.Stat(filepath.Join(files.Config.Paths().DataDir, blockstore.PermissionFile)); statErr == nil {
+		executor, err = b.Executor(files.Genesis) // the node that starts the chain needs its first version
+	}
+	if err != nil {
+		return nil, err
+	}
+	zero, err := executor.BlockZero(StoppedDir(files.Config.Paths().DataDir))
+	if errors.Is(err, chain.ErrNoCode) && files.Config.HasData() { // the running node has it
+		return []string{err.Error()}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	record := chain.BlockZeroRecord{Source: executor.GenesisSource(), StateRoot: zero.Header.StateRoot}
+	if record == files.Genesis.BlockZero {
+		return nil, nil
+	}
+	section, err := json.Marshal(record)
+	return []string{fmt.Sprintf(`%s was written or edited by hand: set "block0": %s in every copy, so that new nodes `+
+		"can still join after the application has changed", files.Config.Paths().Genesis, section)}, err
 }
 
 // configWarnings returns the settings of a node that are valid, and may not be what the operator wants.

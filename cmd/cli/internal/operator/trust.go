@@ -34,7 +34,7 @@ func (b *Binary) OpenTrust(genesis, configFile, hash string) (t Trust, err error
 	case g != nil && hash != "":
 		t.Genesis, err = b.GivenGenesis(g, hash)
 	case g != nil:
-		if t.Genesis, err = b.GenesisHash(g); errors.Is(err, chain.ErrNoCode) {
+		if t.Genesis, err = b.GenesisHash(g, nil); errors.Is(err, chain.ErrNoCode) {
 			err = nil // the hash stays unknown
 		}
 	case hash != "":

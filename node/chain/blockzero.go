@@ -1,0 +1,226 @@
+package chain
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+// BlockZeroRecord is the "block0" section of a genesis file. It records the result of the App's Genesis function, so
+// that a later program can build block 0 even if that function has changed or has been removed.
+type BlockZeroRecord struct {
+	// Source is the [Executor.GenesisSource] of the rest of the file. If the file has been edited since, the two
+	// differ and the record is ignored.
+	Source block.Hash `json:"source"`
+	// StateRoot is the state root of block 0.
+	StateRoot block.Hash `json:"state_root"`
+}
+
+// RecordBlockZero runs the App's Genesis function and stores the result in g.BlockZero. Call it after the last change
+// to g, before the chain starts. It returns the errors of [New] and [Executor.Genesis].
+func (g *Genesis) RecordBlockZero(apps ...App) error {
+	e, err := New(g, apps...)
+	if err != nil {
+		return err
+	}
+	b, _, err := e.executeGenesis(nil)
+	if err != nil {
+		return err
+	}
+	g.BlockZero = BlockZeroRecord{Source: e.GenesisSource(), StateRoot: b.Header.StateRoot}
+	return nil
+}
+
+func readBlockZeroRecord(f *Fields) (r BlockZeroRecord, err error) {
+	source, root := f.String("source"), f.String("state_root")
+	if err := f.Err(); err != nil {
+		return r, err
+	}
+	if r.Source, err = block.ParseHash(source); err != nil {
+		return r, fmt.Errorf("source: %w", err)
+	}
+	if r.StateRoot, err = block.ParseHash(root); err != nil {
+		return r, fmt.Errorf("state_root: %w", err)
+	}
+	return r, nil
+}
+
+// GenesisStore is an open data directory: a blockstore.Store or a blockstore.Reader.
+type GenesisStore interface {
+	// GenesisFrom returns the stored block 0 if it was built from the given [Executor.GenesisSource], or else nil.
+	GenesisFrom(source [32]byte) (*block.Block, error)
+}
+
+// BlockZero returns block 0. It is the only function that decides where that block comes from (PROTOCOL U4), and the
+// executor keeps the first result. It uses the first of these sources that is available:
+//
+//  1. the record in the genesis file, which only a file that was written or edited by hand lacks;
+//  2. the data directory dir, which may be nil, if it was created from the same genesis file;
+//  3. the App's Genesis function.
+//
+// It returns [ErrNoCode] or an error of the App if it has to use the last source and cannot.
+func (e *Executor) BlockZero(dir GenesisStore) (*block.Block, error) {
+	b, _, err := e.findBlockZero(dir, nil)
+	return b, err
+}
+
+// findBlockZero implements BlockZero. If it has had to execute block 0, it also returns the resulting state.
+func (e *Executor) findBlockZero(dir GenesisStore, store merkle.NodeStore, opts ...merkle.Option,
+) (b *block.Block, st *State, err error) {
+	if b = e.blockZero.Load(); b != nil {
+		return b, nil, nil
+	}
+	e.blockZeroMu.Lock()
+	defer e.blockZeroMu.Unlock()
+	if b = e.blockZero.Load(); b != nil {
+		return b, nil, nil
+	}
+	var errDir error // a corrupt directory matters only if the App cannot replace it
+	if record := e.genesis.BlockZero; !record.Source.IsZero() && record.Source == e.GenesisSource() {
+		b = e.genesis.block(record.StateRoot)
+	} else if dir != nil {
+		b, errDir = dir.GenesisFrom(e.GenesisSource())
+	}
+	if b == nil {
+		b, st, err = e.executeGenesis(store, opts...)
+	}
+	if errors.Is(err, ErrNoCode) {
+		err = fmt.Errorf(`%w, and the genesis file has no valid "block0" section: add the one that `+
+			"`config check` prints on a stopped node that has the chain", err)
+	}
+	if err != nil {
+		return nil, nil, errors.Join(err, errDir)
+	}
+	e.blockZero.Store(b)
+	return b, st, nil
+}
+
+func (e *Executor) genesisHash() (block.Hash, error) {
+	b, err := e.BlockZero(nil)
+	if err != nil {
+		return block.Hash{}, err
+	}
+	return b.Hash(), nil
+}
+
+// Genesis returns [Executor.BlockZero] and the state after it. The state and all later states read their stored nodes
+// from store, and use the options. If store is a [GenesisStore], it is passed to BlockZero.
+//
+// If the App no longer produces the state of block 0, Genesis returns a placeholder, see [State.Adopted]. It lacks the
+// App's entries and no block can be executed on it, so the node has to fetch a later state.
+func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*block.Block, *State, error) {
+	dir, _ := store.(GenesisStore)
+	zero, st, err := e.findBlockZero(dir, store, opts...)
+	if err != nil || st != nil {
+		return zero, st, err
+	}
+	if b, st, err := e.executeGenesis(store, opts...); err == nil && b.Hash() == zero.Hash() {
+		return zero, st, nil
+	}
+	tree, err := merkle.Empty(nil).Update(genesisChanges(e.genesis))
+	if err != nil {
+		return nil, nil, fmt.Errorf("genesis state: %w", err)
+	}
+	p, err := readTreeParams(tree)
+	if err != nil {
+		return nil, nil, fmt.Errorf("genesis state: %w", err)
+	}
+	return zero, &State{blockHash: zero.Hash(), timeMs: zero.Header.TimeMs, tree: tree, params: p, adopted: true}, nil
+}
+
+// executeGenesis returns the block 0 and the state that the App's Genesis function produces in this program.
+func (e *Executor) executeGenesis(store merkle.NodeStore, opts ...merkle.Option) (*block.Block, *State, error) {
+	g := e.genesis
+	if e.codeFor(g.ChainVersion) == nil {
+		return nil, nil, fmt.Errorf("%w: the chain begins with %q", ErrNoCode, g.ChainVersion)
+	}
+	base, err := merkle.Empty(store, opts...).Update(genesisChanges(g))
+	if err != nil {
+		return nil, nil, fmt.Errorf("genesis state: %w", err)
+	}
+	p, err := readParams(base.Get)
+	if err != nil {
+		return nil, nil, fmt.Errorf("genesis state: %w", err)
+	}
+	timeMs := g.Created.UnixMilli()
+	o, app := newOverlay(base), e.codeFor(g.ChainVersion).app
+	if o.modules, err = e.activeModules(&State{tree: base, params: p}); err != nil {
+		return nil, nil, fmt.Errorf("genesis state: %w", err)
+	}
+	o.code = e.codeFor(g.ChainVersion)
+	if err := o.markMigrations(); err != nil {
+		return nil, nil, fmt.Errorf("genesis state: %w", err)
+	}
+	if err := protect(o, func() error {
+		own := e.genesis.clone()
+		if err := app.Genesis(&Context{overlay: o, app: app.Name(), timeMs: timeMs}, own); err != nil {
+			return err
+		}
+		if err := own.AppFields().Err(); err != nil {
+			return fmt.Errorf("section app of the genesis file: %w", err)
+		}
+		return nil
+	}); err != nil {
+		return nil, nil, fmt.Errorf("genesis of app %s: %w", app.Name(), err)
+	}
+	if o.err != nil {
+		return nil, nil, fmt.Errorf("genesis of app %s: %w", app.Name(), o.err)
+	}
+	tree, _, err := o.commit()
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := p.readNextDue(tree); err != nil {
+		return nil, nil, err
+	}
+	b := g.block(block.Hash(tree.Root()))
+	return b, &State{blockHash: b.Hash(), timeMs: timeMs, tree: tree, params: p}, nil
+}
+
+// block returns block 0 for the root of its state.
+func (g *Genesis) block(root block.Hash) *block.Block {
+	return block.New(block.Header{
+		ChainID: g.ChainID, TimeMs: g.Created.UnixMilli(), ChainVersion: g.ChainVersion, StateRoot: root,
+	}, nil)
+}
+
+// GenesisSource returns a hash of everything that determines block 0: the content of the genesis and the App. It is
+// much faster than [Executor.Genesis], and does not cover the [BlockZeroRecord].
+func (e *Executor) GenesisSource() [32]byte { return e.source() }
+
+func (e *Executor) hashSource() [32]byte {
+	h := sha256.New()
+	var field []byte
+	put := func(b []byte) {
+		field = append(binary.BigEndian.AppendUint64(field[:0], uint64(len(b))), b...)
+		_, _ = h.Write(field) // never fails
+	}
+	put([]byte("baton/genesis/source/v1"))
+	put([]byte(e.apps[0].app.Name())) // all versions have this name
+	put([]byte(e.genesis.ChainVersion))
+	e.genesis.params(func(key, value []byte) {
+		if optionalParam(string(key)) {
+			put(key)
+		}
+		put(value)
+	})
+	for _, m := range e.genesis.Modules {
+		m.Genesis(e.genesis, func(key, value []byte) {
+			if bytes.HasPrefix(key, []byte(paramPrefix)) { // the other entries follow from these
+				put(key)
+				put(value)
+			}
+		})
+	}
+	for _, k := range e.genesis.accounts() {
+		a := e.genesis.account(k)
+		put(k[:])
+		put(a.encode())
+	}
+	return [32]byte(h.Sum(nil))
+}
