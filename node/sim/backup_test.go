@@ -45,7 +45,6 @@ func TestSnapshotsLeaveNoGapInBackups(t *testing.T) {
 		for _, m := range p.machines {
 			p.shutDown(m)
 			m.empty()
-			<-time.After(time.Second) // the checker counts an acknowledgement on its way only until the next start
 			m.start()
 			p.await(m.id+" has the unsaved blocks again", func() bool {
 				if !d.whole() || m.height() < saved {

@@ -105,7 +105,6 @@ var drillEvents = []func(c *cluster, f *Fault, m, other *machine){
 	func(c *cluster, _ *Fault, m, _ *machine) { // a new leader that may still lack old blocks and events
 		c.shutDown(m)
 		m.empty()
-		<-time.After(time.Second) // the checker counts an acknowledgement on its way only until the next start
 		m.start()
 		c.await(m.id+" leads", func() bool {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)

@@ -19,7 +19,7 @@ type Coverage map[trace.Kind]int
 func Replay(c *Checker, events []trace.Event) (Coverage, error) {
 	r := &replay{
 		c: c, nodes: map[core.NodeID]*replayed{}, last: map[run]int64{}, restored: map[core.NodeID]bool{},
-		count: Coverage{},
+		newest: map[core.Inc]*replayed{}, count: Coverage{},
 	}
 	for i := range events {
 		e := &events[i]
@@ -52,7 +52,10 @@ func runOf(e *trace.Event) run {
 type replay struct {
 	c     *Checker
 	nodes map[core.NodeID]*replayed
-	last  map[run]int64 // time of each process's last event
+	// newest has the latest process of each incarnation. A leader may count an acknowledgement after its sender has
+	// restarted with an empty disk, and so as another incarnation.
+	newest map[core.Inc]*replayed
+	last   map[run]int64 // time of each process's last event
 	// restored are the nodes whose directory may be a stale copy.
 	restored map[core.NodeID]bool
 	count    Coverage
@@ -169,6 +172,7 @@ func (r *replay) start(e *trace.Event) error {
 		run: runOf(e), inc: hs.Inc, cfgs: [2]core.Configuration{hs.Cfg, hs.Cfg}, durable: rep.Tip, queued: rep,
 		term: hs.Term,
 	}
+	r.newest[hs.Inc] = r.nodes[e.Node]
 	return nil
 }
 
@@ -305,7 +309,7 @@ func (r *replay) holders(cfg core.Configuration, ref replication.Ref) (holders, 
 			continue
 		}
 		voters++
-		if o := r.nodes[m.ID]; o != nil && o.inc == m.Inc {
+		if o := r.newest[m.Inc]; o != nil {
 			if at, ok := r.c.at(o.durable, ref.Height); ok && at == ref {
 				holders++
 			}

@@ -121,6 +121,23 @@ func TestReplayJudgesACommitWhenItIsCounted(t *testing.T) {
 	s.check(t, "I10: a signs 1/")
 }
 
+// c restarts with an empty disk before the leader counts its acknowledgement. What counts is the disk of the
+// incarnation that is the voter.
+func TestReplayCountsTheVotersIncarnation(t *testing.T) {
+	for holders, want := range map[string]string{"ac": "", "a": "I10: a commits 1/"} {
+		s := newScriptedTrace()
+		s.leads()
+		s.store(holders)
+		s.add('c', trace.Event{
+			Kind: trace.KindStart, Vote: "closed", Cfg: &trace.Config{}, Synced: new(core.Term),
+			Ref: ref(s.genesis), Commit: ref(s.genesis),
+		})
+		s.lines[len(s.lines)-1].Inc = &trace.Inc{'C'}
+		s.committed('a')
+		s.check(t, want)
+	}
+}
+
 // Only the process that has won a term signs, and only until it learns of a later term.
 func TestReplayJudgesWhoSigns(t *testing.T) {
 	for name, c := range map[string]struct {
