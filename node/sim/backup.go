@@ -47,6 +47,14 @@ func (c *cluster) newStorage() *storage {
 	return &storage{key: backup.Key{Identity: identity, Source: executor.GenesisSource()}, files: map[string][]byte{}}
 }
 
+// list returns the store as the `recover` commands see it. s may be nil.
+func (s *storage) list() recovery.Backups {
+	if s == nil {
+		return recovery.Backups{}
+	}
+	return backup.ListStates(context.Background(), s, "store", s.key.Source)
+}
+
 func (s *storage) setFailures(every int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,12 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"reflect"
 	"slices"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/backup"
+	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -26,13 +28,14 @@ const retainedBlocks = 1000
 // drill is the course of one restore.
 type drill struct {
 	*disaster
-	store    *storage
 	key      ed25519.PrivateKey // of a client whose transactions have events
 	receipts []api.Receipt      // of that client
 }
 
 func (c *cluster) newDrill(f *Fault) *drill {
-	return &drill{disaster: c.newDisaster(f), store: c.newStorage(), key: newKey(c.seed, 8, len(c.histories))}
+	d := &drill{disaster: c.newDisaster(f), key: newKey(c.seed, 8, len(c.histories))}
+	d.store = c.newStorage()
+	return d
 }
 
 // restoreAll backs the cluster up while its key, its version and its leader change. Then it loses all machines under
@@ -66,6 +69,12 @@ func (c *cluster) restoreAll(f *Fault, m, other *machine) {
 	if recovers {
 		d.loseMajority(f, other)
 	}
+	oldSurvivor := len(c.machines) >= 3 && d.rng.IntN(2) == 0
+	if oldSurvivor {
+		c.shutDown(other)
+		d.mark(5)
+		c.await("the backup is ahead of "+other.id, func() bool { return d.savedFrom(math.MaxInt64) })
+	}
 	d.mark(5)
 	<-time.After(between(d.rng, 0, backupEvery))
 	for _, m := range c.machines {
@@ -73,8 +82,23 @@ func (c *cluster) restoreAll(f *Fault, m, other *machine) {
 	}
 	stopTimers()
 	c.endLoad()
+	if oldSurvivor {
+		d.preferBackupTo(other)
+	}
 	if err := d.restore(); err != nil {
 		c.problem("F7: %v", err)
+	}
+}
+
+// preferBackupTo checks that both `recover` commands send the operator from an old survivor to the backup.
+func (d *drill) preferBackupTo(survivor *machine) {
+	backups, overview := d.store.list(), survivor.show()
+	if overview.Rank(backups); overview.Best == nil || overview.Best.State == nil {
+		d.problem("F9: recover show prefers %+v to the backup", overview.Best)
+	}
+	_, err := survivor.recoverStart(recovery.Options{Lost: d.idsBut([]*machine{survivor}), Backups: backups})
+	if !errors.Is(err, recovery.ErrRefused) {
+		d.problem("F9: recover start on %s, which is older than the backup: %v", survivor.id, err)
 	}
 }
 
@@ -84,6 +108,7 @@ func (d *drill) loseMajority(f *Fault, survivor *machine) {
 	saved := d.receipts[len(d.receipts)-1].Height
 	d.await(survivor.id+" has all marks", func() bool { return survivor.height() >= saved })
 	loss := d.newDisaster(f)
+	loss.store = d.store
 	for _, m := range d.machines {
 		loss.fates[m] = oneOf(d.rng, replaced, replaced, joinsLater)
 	}

@@ -38,6 +38,8 @@ type disaster struct {
 	copies   map[*machine]*simulated.Backup
 	archives map[*machine]*bytes.Buffer
 	origin   *recovery.Origin // of a restore
+	store    *storage         // nil if the cluster has no backups
+	saved    recovery.Ref     // the block of a state in the store, or zero
 	// newFiles are those that a machine gets if the recovery does not invite it.
 	newFiles map[*machine]node.Config
 	attempts []*judge.History // of the clusters that this recovery has formed
@@ -113,6 +115,9 @@ func (d *disaster) happen(f *Fault) {
 		d.logf("%s has the fate %d", m.id, d.fates[m])
 		d.backUp(m)
 	}
+	if f.Other%2 == 0 {
+		d.saveState()
+	}
 	for _, m := range d.remaining() {
 		if len(d.with(cutOff)) > 0 || d.rng.IntN(3) == 0 {
 			d.isolate(m, true)
@@ -140,6 +145,36 @@ func (d *disaster) limitSurvivors() {
 	for _, m := range slices.Concat(survivors[majority:], d.with(restored, fromReplica)) {
 		d.fates[m] = replaced
 	}
+}
+
+// saveState makes a backup. If only a minority keeps its directories, the majority first continues without it, so
+// that the survivors are older than the backup.
+func (d *disaster) saveState() {
+	if d.store == nil {
+		d.store = d.newStorage()
+	}
+	var left block.Height
+	savers := d.machines
+	if survivors := d.with(survives); 2*len(survivors) < len(d.machines) {
+		savers = slices.DeleteFunc(slices.Clone(savers), func(m *machine) bool { return d.fates[m] == survives })
+		for _, m := range survivors {
+			d.isolate(m, true)
+			left = max(left, m.height())
+		}
+	}
+	d.until(5*time.Second, func() bool {
+		l := d.leader()
+		if !slices.Contains(savers, l) || l.height() <= left {
+			return false
+		}
+		res, err := l.backUp(d.store)
+		if n := l.node(); err == nil && n != nil && res.Newest.Height > 0 {
+			if final, err := n.Final(context.Background(), res.Newest.Height); err == nil {
+				d.saved = recovery.Ref{Height: res.Newest.Height, Hash: final.Block.Hash()}
+			}
+		}
+		return err == nil
+	})
 }
 
 func (d *disaster) backUp(m *machine) {

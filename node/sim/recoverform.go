@@ -125,7 +125,7 @@ func (d *disaster) startInterrupted(m *machine, members []*machine) (f *recovery
 	var force recovery.Force
 	origin := d.origin
 	run := func() {
-		o := recovery.Options{Lost: d.idsBut(members), Force: force, Origin: origin}
+		o := recovery.Options{Lost: d.idsBut(members), Force: force, Origin: origin, Backups: d.store.list()}
 		for _, owner := range d.machines {
 			if file := d.archives[owner]; file != nil {
 				o.Sources = append(o.Sources, recovery.Source{Name: owner.id, Archive: bytes.NewReader(file.Bytes())})
@@ -154,7 +154,18 @@ func (d *disaster) startInterrupted(m *machine, members []*machine) (f *recovery
 		force.Tail = force.Tail || tail
 		run()
 	}
+	if err == nil && !force.Stale {
+		d.checkSavedBlock(m, f)
+	}
 	return f, err
+}
+
+// checkSavedBlock reports a problem if a recovery on m has lost the block of the saved state.
+func (d *disaster) checkSavedBlock(m *machine, f *recovery.Formation) {
+	// A final block at that height is the saved one (I8), but may have been pruned.
+	if d.saved.Height > f.Final.Height && !m.holds(d.saved) {
+		d.problem("F9: an unforced recovery has lost block %d, which the backup store has", d.saved.Height)
+	}
 }
 
 // idsBut returns the ids of all processors that the cluster has ever had, without some.

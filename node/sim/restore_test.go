@@ -17,6 +17,22 @@ var restores = []struct {
 	{"a removed member returns", "R26-rejoin", "R26:", removedMemberReturns},
 	{"a backup is restored onto an old disk", "F6-old-disk", "F6:", restoreOntoOldDisk},
 	{"a backup is restored beside its cluster", "F6-no-origin", "F6:", restoreBesideOldCluster},
+	{"the survivor is older than the backup", "F9-no-backups", "F9:", survivorOlderThanBackup},
+}
+
+// c is down while the others commit and back up two more blocks. Then they are lost.
+func survivorOlderThanBackup(p *payer, a, b, c *machine) {
+	p.shutDown(c)
+	p.pay(a, 2)
+	d := p.newDrill(&Fault{})
+	if res, err := a.backUp(d.store); err != nil || res.State == "" {
+		p.t.Fatalf("backup: %+v, %v", res, err)
+	}
+	lose(a, b)
+	d.preferBackupTo(c)
+	o := options([]*machine{a, b})
+	o.Backups, o.Force.Stale = d.store.list(), true
+	p.form(c, o)
 }
 
 // The operator wants to go back to the backup. With an old directory the chain would go on from the newest block.

@@ -20,8 +20,10 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin"
+	"github.com/baton-ha/baton/node/admin/backup"
 	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -42,6 +44,26 @@ func (p *Program) openRecovery(file string) (*config.Node, recovery.Config, erro
 	r, err := cfg.Recovery()
 	return files, r, err
 }
+
+// listBackups returns the states in a node's backup store. A store that cannot be read must not block a recovery, so
+// errors are part of the result.
+func (p *Program) listBackups(ctx context.Context, c *config.Config, cfg recovery.Config) recovery.Backups {
+	to := c.Backup.To
+	if to == "" {
+		return recovery.Backups{}
+	}
+	store, err := p.openStore(to, c)
+	if err != nil {
+		return recovery.Backups{Error: fmt.Sprintf("%s: %v", to, err)}
+	}
+	if !settings.IsBucketURL(to) {
+		to = c.Resolve(to)
+	}
+	return backup.ListStates(ctx, store, to, cfg.Executor.GenesisSource())
+}
+
+// uncheckedStore starts the warning about [recovery.Backups.Error].
+const uncheckedStore = "the backup store could not be checked, and may have more blocks than the disks: "
 
 // decisionFlags select the processor on which an operator decides something that cannot be undone.
 type decisionFlags struct{ config, chainID string }
@@ -70,13 +92,14 @@ func newRecoverShowCmd(p *Program) *cobra.Command {
 		asJSON bool
 	)
 	cmd := &cobra.Command{
-		Use: "show", Short: "Show what a node has left", Args: cobra.NoArgs,
+		Use: "show", Short: "List the surviving copies of the chain, and name the best one", Args: cobra.NoArgs,
 		Long: "show prints the newest final height, the newest durable height and the term of a node or replica,\n" +
 			"and whether its data directory can be trusted. The node may run or not; nothing is changed. A\n" +
-			"processor also asks all addresses that it knows. If nodes of another cluster of the chain answer,\n" +
-			"it lists the transactions that each cluster has alone.",
+			"processor also asks all addresses that it knows, and lists the highest states in backup.to. If no\n" +
+			"node has a leader, show names the command that continues from the best copy. If nodes of another\n" +
+			"cluster of the chain respond, it lists the transactions that only one of the clusters has.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, cfg, err := p.openRecovery(file)
+			files, cfg, err := p.openRecovery(file)
 			if err != nil {
 				return err
 			}
@@ -89,7 +112,10 @@ func newRecoverShowCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return output.Result(cmd, asJSON, o, "%s", overviewText(o))
+			if !files.Config.Replica() {
+				o.Rank(p.listBackups(cmd.Context(), files.Config, cfg))
+			}
+			return output.Result(cmd, asJSON, o, "%s%s", overviewText(o), p.bestCopyText(o, cfg.ChainID))
 		},
 	}
 	addConfig(cmd, &file)
@@ -126,7 +152,7 @@ func overviewText(o *recovery.Overview) string {
 		formed := time.Unix(int64(recovery.FormedIn(o.Formation.Cluster)), 0)
 		fmt.Fprintf(&b, "\nThe last recovery was at %s.\n%s", formed.UTC().Format(time.RFC3339), o.Formation)
 	}
-	if len(o.Others) > 0 {
+	if len(o.Others) > 0 || len(o.Backups.States) > 0 {
 		b.WriteString("\n")
 	}
 	for _, r := range o.Others {
@@ -140,12 +166,43 @@ func overviewText(o *recovery.Overview) string {
 			fmt.Fprintf(&b, "%s  no answer\n", r.Addr)
 		}
 	}
+	for _, s := range o.Backups.States {
+		fmt.Fprintf(&b, "%s  backup: block %d, saved %s\n", s.Location, s.Height, s.Time.UTC().Format(time.RFC3339))
+	}
+	if o.Backups.Error != "" {
+		fmt.Fprintf(&b, "\nWarning: %s%s\n", uncheckedStore, oneLine(errors.New(o.Backups.Error)))
+	}
 	for _, f := range o.Forks {
 		fmt.Fprintf(&b, "\nBoth clusters have the blocks up to %d.\n", f.Common)
 		writeBranch(&b, "This cluster", f.Common, &f.Own)
 		writeBranch(&b, "The other cluster", f.Common, &f.Other)
 	}
 	return b.String()
+}
+
+// bestCopyText names the command that continues from the best copy of the chain.
+func (p *Program) bestCopyText(o *recovery.Overview, chainID string) string {
+	best := o.Best
+	switch {
+	case best == nil:
+		return ""
+	case best.State != nil:
+		text := fmt.Sprintf("\nThe best copy is the backup of block %d. If no better disk can be brought back, stop "+
+			"all old nodes,\nand follow BACKUP.md with:\n  %s restore --from %s --key FILE --hosts HOSTS --out DIR\n",
+			best.State.Height, p.Program, best.State.Location)
+		if best.AddDisk {
+			text += fmt.Sprintf("%s has later blocks that are not known to be final. To keep them, pass its data "+
+				"directory to\n`recover start --restored` with --from.\n", best.Node)
+		}
+		return text
+	}
+	lost, condition := "", "If the cluster cannot elect a leader"
+	if len(o.Silent) > 0 {
+		lost = " --lost " + strings.Join(o.Silent, ",")
+		condition = "If the nodes that do not respond are lost for good"
+	}
+	return fmt.Sprintf("\nThe best copy is the disk of %s. %s, stop %[1]s and run there:\n"+
+		"  %[3]s recover start --chain-id %s%s\n", best.Node, condition, p.Program, chainID, lost)
 }
 
 func clusterText(s *recovery.NodeStatus) string {
@@ -197,6 +254,8 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			"other nodes running: each member must answer, or be named in --lost. It refuses if they have a\n" +
 			"leader or could elect one, and names the node that has a better chain. It cannot see machines\n" +
 			"behind a cut network: switch those off first.\n\n" +
+			"start also refuses if backup.to has a higher state, or a state from a later recovery. If that store\n" +
+			"cannot be read, start prints a warning and continues.\n\n" +
 			"The nodes that have answered are invited. They join with an empty data directory, so run\n" +
 			"`baton reinit` on those that have the old data. New machines need `baton member add`. Clients\n" +
 			"wait until three voters have the chain, and `baton status` names the next step.\n\n" +
@@ -207,7 +266,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			"--from adds the blocks of another source: the data directory of a stopped node or replica, or a\n" +
 			"file of `baton block export`.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, cfg, err := decision.open(p)
+			files, cfg, err := decision.open(p)
 			if err != nil {
 				return err
 			}
@@ -219,6 +278,11 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 					return fmt.Errorf("--restored: %w", err)
 				}
 				from = append([]string{filepath.Join(restored, restoredChain)}, from...)
+			} else {
+				o.Backups = p.listBackups(cmd.Context(), files.Config, cfg)
+			}
+			if o.Backups.Error != "" {
+				p.warn(cmd, []string{uncheckedStore + oneLine(errors.New(o.Backups.Error))})
 			}
 			for _, name := range from {
 				source, closer, err := openSource(name)

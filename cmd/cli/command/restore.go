@@ -146,8 +146,9 @@ func (f *restoreFlags) write(ctx context.Context, check func(context.Context, *v
 // check refuses a restore while an old node answers, and looks up which old blocks the store lists.
 func (f *restoreFlags) check(ctx context.Context, v *verifiedState, _ *chain.State) (err error) {
 	if addr := firstListening(ctx, v.state.Origin.Addresses); addr != "" && !slices.Contains(f.force, "listener") {
-		return fmt.Errorf("an old node answers at %s: recover from its disk, see RECOVERY.md, or stop it for good; "+
-			"use `--force listener` if another program has that address now", addr)
+		return fmt.Errorf("an old node answers at %s: `recover show` there tells whether its disk or the backup "+
+			"is the better copy; to restore, stop it for good; use `--force listener` if another program has "+
+			"that address now", addr)
 	}
 	v.From, err = f.survey.ListedFrom(ctx, v.state, f.name == v.state.Name)
 	return err

@@ -65,28 +65,34 @@ func (c *Config) refuseRevoked(own Node, lists []cluster.StoredPeers, o *Options
 // refuseSilent returns ErrRefused unless each other member answers or is named as lost, and not both (PROTOCOL F1). A
 // silent member may only be stopped: it may have acknowledged blocks that this node lacks, or form a cluster itself.
 func (c *Config) refuseSilent(lists []cluster.StoredPeers, others []*NodeStatus, lost []string) error {
-	answering := []string{c.ID}
-	for _, s := range others {
-		answering = append(answering, s.ID)
-	}
 	for _, id := range lost {
-		if slices.Contains(answering, id) {
+		if c.responds(id, others) {
 			return fmt.Errorf("%w: %s is not lost: leave it out of --lost, or stop it for good", ErrRefused, id)
 		}
 	}
-	var silent []string
-	for _, list := range lists {
-		for _, x := range list.Peers {
-			if !x.Removed && !slices.Contains(answering, x.ID) && !slices.Contains(lost, x.ID) {
-				silent = union(silent, []string{x.ID})
-			}
-		}
-	}
+	silent := slices.DeleteFunc(c.silent(lists, others), func(id string) bool { return slices.Contains(lost, id) })
 	if len(silent) > 0 {
 		return fmt.Errorf("%w: no answer from %.500s: start each node whose machine is left, also with an empty data "+
 			"directory, and name those that are lost for good in --lost", ErrRefused, strings.Join(silent, ", "))
 	}
 	return nil
+}
+
+// responds reports whether id is this node or one of the others.
+func (c *Config) responds(id string, others []*NodeStatus) bool {
+	return id == c.ID || slices.ContainsFunc(others, func(s *NodeStatus) bool { return s.ID == id })
+}
+
+// silent returns the sorted ids of the members that do not respond.
+func (c *Config) silent(lists []cluster.StoredPeers, others []*NodeStatus) (ids []string) {
+	for _, list := range lists {
+		for _, x := range list.Peers {
+			if !x.Removed && !c.responds(x.ID, others) {
+				ids = append(ids, x.ID)
+			}
+		}
+	}
+	return union(ids)
 }
 
 // admit sorts the other members that this machine knows into the invited and the removed ones (PROTOCOL K9). It

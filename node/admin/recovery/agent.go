@@ -129,7 +129,8 @@ func (a *Agent) Status() (*NodeStatus, error) {
 	if s.Halted = a.member == nil; !s.Halted {
 		s.Leader = a.member.Status().Leader
 	}
-	s.Root = a.keys().root()
+	keys := a.keys()
+	s.Root, s.Served = keys.root(), core.Term(keys.Newest().Formed)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s.Disputes = a.state.Disputes // they count before they are durable

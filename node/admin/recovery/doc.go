@@ -1,5 +1,5 @@
 // Package recovery forms a new cluster when the majority of the old one is lost for good, and lets at most one sign
-// if that majority returns. The rules are F1 to F8 of PROTOCOL.md; node/docs/RECOVERY.md is the guide.
+// if that majority returns. The rules are F1 to F9 of PROTOCOL.md; node/docs/RECOVERY.md is the guide.
 //
 // # Promise
 //

@@ -24,6 +24,11 @@ type Overview struct {
 	Others []Reply `json:"others"`
 	// Forks has one entry for each other cluster among them.
 	Forks []Fork `json:"forks,omitempty"`
+	// Silent are the ids of the members that did not respond.
+	Silent []string `json:"silent,omitempty"`
+	// Backups and Best are set by [Overview.Rank].
+	Backups Backups   `json:"backups,omitzero"`
+	Best    *BestCopy `json:"best,omitempty"`
 }
 
 // NewOverview returns the overview of one node without others.
@@ -96,6 +101,8 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	}
 	o := NewOverview(own, running)
 	o.Others = append(o.Others, c.askAll(ctx, own)...)
+	others := statusesOf(o.Others)
+	o.Silent = cfg.silent(cfg.memberLists([]*NodeStatus{own}, others), others)
 	return o, o.compare(ctx, c, blocks)
 }
 
@@ -105,6 +112,7 @@ func (c *Config) inspect(r *blockstore.Reader) (*NodeStatus, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.Served = core.Term(c.local(r).signers().Newest().Formed)
 	problems := []error{r.Unusable()}
 	if s.Intent == nil {
 		synced, height, _ := r.Position()

@@ -27,7 +27,9 @@ type Options struct {
 	Sources []Source
 	// Origin is set if the files of all machines are new, restored from a backup.
 	Origin *Origin
-	Force  Force
+	// Backups describes the node's backup store. It is ignored if Origin is set.
+	Backups Backups
+	Force   Force
 }
 
 // Force has the refusals that the operator overrules. Each has its own switch, because each has its own price.
@@ -36,7 +38,7 @@ type Force struct {
 	Listener bool
 	// Key accepts this node's key although the old cluster has revoked it.
 	Key bool
-	// Stale accepts a chain that is known to lack blocks that its node, or an earlier recovery, has had.
+	// Stale accepts a chain that is known to lack blocks that its node, an earlier recovery or a backup has had.
 	Stale bool
 	// Tail drops durable blocks above the commit that this program cannot reproduce, or this node cannot sign.
 	Tail bool
@@ -102,7 +104,7 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 	}
 	earlier := formationsOf(slices.Concat(local, others))
 	if len(o.Sources) == 0 {
-		if err := a.refuseIncomplete(own, earlier, o); err != nil {
+		if err := a.refuseStale(own, others, earlier, o); err != nil {
 			return nil, err
 		}
 	}
@@ -125,14 +127,14 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 		}
 	}
 	if len(o.Sources) > 0 {
-		if err := a.refuseIncomplete(own, earlier, o); err != nil {
+		if err := a.refuseStale(own, others, earlier, o); err != nil {
 			return nil, err
 		}
 	}
 	if err := a.cfg.refuseDroppedFinal(own, others); err != nil {
 		return nil, err
 	}
-	f := &Formation{First: own.Node, LostFrom: a.lostFrom(own, earlier)}
+	f := &Formation{First: own.Node, LostFrom: lostFrom(own, earlier)}
 	f.complete(own, a.cfg.admit(f, lists, others))
 	return f, a.form(f)
 }
@@ -192,6 +194,11 @@ func (c *Config) oldMembers(local, others []*NodeStatus, o *Options) ([]cluster.
 	return c.memberLists(nil, nil), refuseOldDisks(append([]*NodeStatus{local[0]}, others...))
 }
 
+// refuseStale reports all reasons for Force.Stale at once, so that the operator overrules none unseen.
+func (a *Agent) refuseStale(own *NodeStatus, others []*NodeStatus, earlier []*Formation, o *Options) error {
+	return errors.Join(refuseOlderThanBackup(own, others, o), a.refuseIncomplete(own, earlier, o))
+}
+
 // refuseIncomplete returns ErrRefused if the chain is empty, or lacks blocks of which this machine or another one has
 // a record. They are probably on a disk that is left (PROTOCOL F2).
 func (a *Agent) refuseIncomplete(own *NodeStatus, earlier []*Formation, o *Options) error {
@@ -227,8 +234,8 @@ func refuseOldDisks(nodes []*NodeStatus) error {
 	for _, s := range nodes {
 		if s.Members.Version.Ver > 0 {
 			return fmt.Errorf("%w: %.64q at %.64s still has the data_dir or meta_dir of an old cluster, with "+
-				"blocks up to %d: recover from that disk (RECOVERY.md), or stop the node and move both away to go "+
-				"back to the backup", ErrRefused, s.ID, s.PeerAddr, s.Position.Tip.Height)
+				"blocks up to %d: `recover show` there names the best copy; to continue from the backup, stop the "+
+				"node and move both away", ErrRefused, s.ID, s.PeerAddr, s.Position.Tip.Height)
 		}
 	}
 	return nil
@@ -277,11 +284,10 @@ func (c *Config) refuseDroppedFinal(own *NodeStatus, others []*NodeStatus) error
 // lostFrom returns the lowest height that may be lost. An earlier attempt has signed the durable blocks of its first
 // member, although the lost machines may have committed others there. If that attempt has never served clients, they
 // have not been told of its loss either, so this report includes it.
-func (a *Agent) lostFrom(own *NodeStatus, earlier []*Formation) block.Height {
+func lostFrom(own *NodeStatus, earlier []*Formation) block.Height {
 	from := own.Final.Height + 1
-	served := core.Term(a.keys().Newest().Formed) // a cluster serves clients after its rotation (K5)
 	for _, f := range earlier {
-		if f.Term > served {
+		if f.Term > own.Served {
 			from = min(from, f.LostFrom)
 		}
 	}

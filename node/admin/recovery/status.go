@@ -56,6 +56,9 @@ type NodeStatus struct {
 	Final    Ref          `json:"final"`
 	Tail     []block.Hash `json:"tail,omitempty"`
 	Position Position     `json:"position"`
+	// Served is the term of the latest recovery in this chain that has served clients, which a cluster does only after
+	// it has rotated the processor key (PROTOCOL K5). It is 0 if there was none.
+	Served core.Term `json:"served_term,omitempty"`
 	// Problems are the reasons why the directory may lack blocks that its node has acknowledged.
 	Problems []string `json:"problems,omitempty"`
 	State

@@ -1,0 +1,48 @@
+package command
+
+import (
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+)
+
+// A copy of the data directory stands for a machine that was down while the chain and its backups advanced.
+func TestSurvivorIsOlderThanTheBackup(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 1)
+	s.start()
+	s.pay()
+	s.stop()
+	survivor := *s
+	survivor.dir = filepath.Join(t.TempDir(), "survivor")
+	s.must(exec.CommandContext(t.Context(), "cp", "-a", s.dir, survivor.dir).Run())
+	s.start()
+	s.pay()
+	saved := s.store + "/" + s.backUp(0).State
+	s.pay()
+	s.stop()
+
+	const recoverStart = "recover start --chain-id mine"
+	clitest.MustHave(t, s.good(s.on(0, "recover show")...), saved, "the disk of node1", "baton "+recoverStart)
+	clitest.MustHave(t, s.good(survivor.on(0, "recover show")...), "baton restore --from "+saved)
+	clitest.MustHave(t, s.fails(survivor.on(0, recoverStart)...), "restore --from "+saved, "--force stale")
+
+	// An unreachable store does not block the recovery.
+	survivor.set(0, "backup.to", filepath.Join(t.TempDir(), "unmounted"))
+	clitest.MustHave(t, s.good(survivor.on(0, "recover show")...), "could not be checked", "baton "+recoverStart)
+	clitest.MustHave(t, s.warns(survivor.on(0, recoverStart)...), "could not be checked", "was formed by node1")
+
+	// The restore also keeps the third payment, if it is given an export that has it, such as a replica's.
+	blocks := filepath.Join(t.TempDir(), "blocks")
+	s.good(s.on(0, "block export --out "+blocks)...)
+	next, restore := s.successor(1)
+	s.good(append(restore, "--from", saved)...)
+	s.good(append(next.recoverCommand(0), "--from", blocks)...)
+	next.start()
+	next.pay()
+	next.wantPaid(4)
+}

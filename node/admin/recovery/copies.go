@@ -1,0 +1,107 @@
+package recovery
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// This file compares the surviving disks with the states in the backup store (PROTOCOL F9).
+
+// Backups describes the backup store of a node, as far as it is visible without the backup key. backup.ListStates
+// returns it. The zero value stands for a node without a store.
+type Backups struct {
+	// States contains the highest state of each prefix of the chain.
+	States []SavedState `json:"states,omitempty"`
+	// Error is the reason why the store could not be checked completely, if any.
+	Error string `json:"error,omitempty"`
+}
+
+// SavedState is a state in the backup store, as its name describes it.
+type SavedState struct {
+	// Location is the path or URL to pass to `restore --from`.
+	Location string `json:"location"`
+	// Formed is the term in which the state's cluster was formed, see [FormedIn].
+	Formed core.Term    `json:"founded_term"`
+	Height block.Height `json:"height"`
+	Time   time.Time    `json:"time"`
+}
+
+// ahead returns the best state that may contain a block which a recovery from the given disk would lose, or nil.
+func (b Backups) ahead(disk *NodeStatus, others []*NodeStatus) *SavedState {
+	// A name has no block hash, so only final blocks are known to be in the state's history. The tail of a deposed
+	// leader may have the same heights.
+	final := disk.Final.Height
+	for _, s := range others {
+		if disk.has(s.Final) {
+			final = max(final, s.Final.Height)
+		}
+	}
+	states := slices.DeleteFunc(slices.Clone(b.States), func(s SavedState) bool {
+		superseded := s.Formed < disk.Served
+		sameCluster := s.Formed == disk.Served || s.Formed == disk.Position.Formed
+		return superseded || sameCluster && s.Height <= final
+	})
+	if len(states) == 0 {
+		return nil
+	}
+	return new(slices.MaxFunc(states, func(x, y SavedState) int {
+		return cmp.Or(cmp.Compare(x.Formed, y.Formed), cmp.Compare(x.Height, y.Height), x.Time.Compare(y.Time))
+	}))
+}
+
+// refuseOlderThanBackup returns ErrRefused if the backup store may have blocks that this node's chain lacks.
+func refuseOlderThanBackup(own *NodeStatus, others []*NodeStatus, o *Options) error {
+	state := o.Backups.ahead(own, others)
+	if state == nil || o.Origin != nil || o.Force.Stale {
+		return nil
+	}
+	whose := ""
+	if state.Formed > max(own.Served, own.Position.Formed) {
+		whose = " from a later recovery"
+	}
+	return fmt.Errorf("%w: the backup store has the state of block %d%s, and this node's final blocks end at %d: "+
+		"continue from the backup with `restore --from %s` (see `recover show`), or use `--force stale` to give up "+
+		"the transactions that only the backup has", ErrRefused, state.Height, whose, own.Final.Height, state.Location)
+}
+
+// BestCopy is the copy of the chain from which a recovery should continue.
+type BestCopy struct {
+	// Node has the best disk (PROTOCOL F2). It is empty if no disk has a block.
+	Node string `json:"node,omitempty"`
+	// State is set if the backup store is ahead of that disk.
+	State *SavedState `json:"state,omitempty"`
+	// AddDisk is set if that disk also has blocks above State. They survive if they link to the state, and the data
+	// directory is a source of the restore.
+	AddDisk bool `json:"add_disk,omitempty"`
+}
+
+// Rank sets Backups and Best. Best stays nil if there is no copy, or if a recovery is not the next step because a
+// cluster has a leader or a split brain must be resolved.
+func (o *Overview) Rank(backups Backups) {
+	o.Backups = backups
+	all := append([]*NodeStatus{o.NodeStatus}, statusesOf(o.Others)...)
+	if slices.ContainsFunc(all, func(s *NodeStatus) bool { return s.Leader != "" }) ||
+		o.Waiting != "" && len(o.Forks) > 0 {
+		return
+	}
+	disks := all
+	for _, s := range all {
+		if rest := s.rivals(disks); len(rest) > 0 {
+			disks = rest
+		}
+	}
+	disk := best(disks)
+	tip, state := disk.Position.Tip.Height, backups.ahead(disk, disks)
+	switch {
+	case tip > 0:
+		addDisk := state != nil && state.Formed == disk.Served && tip > state.Height
+		o.Best = &BestCopy{Node: disk.ID, State: state, AddDisk: addDisk}
+	case state != nil:
+		o.Best = &BestCopy{State: state}
+	}
+}
