@@ -165,6 +165,7 @@ func TestRestoreAfterUpgrades(t *testing.T) {
 		next, restore := old.successor(hosts)
 		clitest.MustHave(t, next.fails(restore...), "the chain runs c")
 		next.program = program("c")
+		next.good(next.verify()...)
 		next.good(restore...)
 		next.recoverAll("--versions", "c")
 		next.pay()

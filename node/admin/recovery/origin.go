@@ -50,6 +50,9 @@ func Rehearse(ctx context.Context, cfg Config, origin *Origin, archive Source) (
 	if err != nil {
 		return err
 	}
+	if _, err := cfg.Executor.BlockZero(store); err != nil {
+		return err
+	}
 	if err := a.cfg.adoptKeys(origin); err != nil {
 		return err
 	}
