@@ -112,7 +112,10 @@ groups:
           summary: "{{ $labels.instance }} has lost log lines"
           description: "The reader of its log is too slow, or has ended."
       - alert: BatonBackupOld
-        expr: time() - max by (job) (baton_backup_timestamp_seconds) > 3600 and max by (job) (baton_backup_configured) == 1
+        # A chain without blocks has nothing to back up.
+        expr: >-
+          time() - max by (job) (baton_backup_timestamp_seconds) > 3600
+          and max by (job) (baton_backup_configured) == 1 unless max by (job) (baton_height) == 0
         for: 10m
         labels: {severity: critical}
         annotations:

@@ -207,6 +207,13 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'baton_backup_timestamp_seconds{job="baton", instance="a"}', values: '0x180'}
+      - {series: 'baton_backup_configured{job="baton", instance="a"}', values: '1x180'}
+      - {series: 'baton_height{job="baton", instance="a"}', values: '0x180'}
+    alert_rule_test:
+      - {alertname: BatonBackupOld, eval_time: 2h}
+  - interval: 1m
+    input_series:
+      - {series: 'baton_backup_timestamp_seconds{job="baton", instance="a"}', values: '0x180'}
       - {series: 'baton_backup_configured{job="baton", instance="a"}', values: '0x180'}
     alert_rule_test:
       - alertname: BatonBackupOld
