@@ -56,7 +56,7 @@ func (n *Node) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wa
 		r := &out[i].Receipt
 		if r.Height != height {
 			height = r.Height
-			events, err = n.base.History.Events(ctx, height)
+			events, err = n.ReceiptEvents(ctx, height)
 		}
 		if err != nil {
 			n.log.Debug().Err(err).Stringer("tx", r.Hash).Msg("no events for a receipt")

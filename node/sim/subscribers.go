@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"slices"
 	"sync"
@@ -140,13 +141,16 @@ type survivingBlock struct {
 	events   []block.Event
 }
 
-// survivingChain reads the chain of the first processor without using a stream.
+// survivingChain reads the chain of the first processor without using a stream. It verifies the events against the
+// hash in the state, because a node that omits events from its streams would omit them here too.
 func (c *cluster) survivingChain(ctx context.Context) (chain []survivingBlock, err error) {
 	n := c.machines[0].node()
 	if n == nil {
 		return nil, errors.New(c.machines[0].id + " is not running")
 	}
-	for h := range n.Latest(ctx) {
+	st := n.State()
+	var previous block.Hash // of the latest events so far
+	for h := range st.Height() {
 		f, errBlock := n.Final(ctx, h+1)
 		events, errEvents := n.Events(ctx, h+1)
 		if err := errors.Join(errBlock, errEvents); err != nil {
@@ -154,9 +158,19 @@ func (c *cluster) survivingChain(ctx context.Context) (chain []survivingBlock, e
 		}
 		b := survivingBlock{position: api.NewBlockEvent(f.Block).Position()}
 		if events != nil {
-			b.events = events.List
+			if events.Previous != previous {
+				return nil, fmt.Errorf("events are missing below block %d", h+1)
+			}
+			b.events, previous = events.List, events.Hash()
 		}
 		chain = append(chain, b)
+	}
+	last, want, err := st.NewestEvents()
+	if err != nil {
+		return nil, err
+	}
+	if previous != want {
+		return nil, fmt.Errorf("the events of block %d are missing", last)
 	}
 	return chain, nil
 }

@@ -129,14 +129,27 @@ func (r *Reader) Receipt(ctx context.Context, hash block.Hash) (api.Receipt, boo
 	if err != nil || !ok {
 		return receipt, ok, r.cfg.Repairer.ClientError(err)
 	}
-	e, err := r.Events(ctx, receipt.Height)
+	e, err := r.ReceiptEvents(ctx, receipt.Height)
 	receipt.Events = api.NewTxEvents(e, receipt.Index)
 	return receipt, err == nil, err
 }
 
-// Events returns the events of a final block, nil if it has none.
+// ReceiptEvents is like Events, but returns nil if no member has the events. The sender of a transaction must learn
+// that it is final, even if the receipt then lacks its events.
+func (r *Reader) ReceiptEvents(ctx context.Context, h block.Height) (*block.Events, error) {
+	e, err := r.cfg.History.Events(ctx, h)
+	if errors.Is(err, repair.ErrEventsGone) {
+		return nil, nil
+	}
+	return e, r.cfg.Repairer.ClientError(err)
+}
+
+// Events returns the events of a final block, nil if it has none. It returns the API's 404 if no member has them.
 func (r *Reader) Events(ctx context.Context, h block.Height) (*block.Events, error) {
 	e, err := r.cfg.History.Events(ctx, h)
+	if errors.Is(err, repair.ErrEventsGone) {
+		return nil, api.NotFound(fmt.Sprintf("the events of block %d are pruned, or not imported yet", h))
+	}
 	return e, r.cfg.Repairer.ClientError(err)
 }
 

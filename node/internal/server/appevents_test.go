@@ -80,6 +80,19 @@ func TestAppEvents(t *testing.T) {
 	wantError(t, "account", a, 400, api.CodeMalformed)
 }
 
+// After a restore, the block of the restored state exists without its events.
+func TestAppEventsAreMissing(t *testing.T) {
+	b, _ := newShop()
+	b.eventsBase = 3
+	url := serve(t, b, nil) + "/v1/events?"
+	for _, query := range []string{"app=1&from=2", "type=sold&after=" + idOf(b.chain[1])} {
+		wantError(t, query, do(t, "GET", url+query, ""), 404, api.CodeNotFound)
+	}
+	for _, query := range []string{"from=2", "after=" + idOf(b.chain[1]), "app=1&after=" + idOf(b.chain[2])} {
+		openEvents(t, url+query, "")
+	}
+}
+
 // A reader of rare events learns how far the search is. Otherwise it would give up after a while, and begin again for
 // ever.
 func TestSearchForRareEventsShowsItsPosition(t *testing.T) {

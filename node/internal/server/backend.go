@@ -49,7 +49,8 @@ type Backend interface {
 	// StateEntry returns one entry of the state, like Account, and with a proof if proof is true. key has 1 to
 	// [merkle.MaxKeyBytes] bytes.
 	StateEntry(ctx context.Context, key []byte, local, proof bool) (api.StateEntry, error)
-	// Events returns the events that the application emitted in a final block, nil if there are none.
+	// Events returns the events that the application emitted in a final block, nil if there are none. It
+	// returns [api.NotFound] if no member has them.
 	Events(ctx context.Context, h block.Height) (*block.Events, error)
 	// QueryAt returns the JSON with which the application answers a query, and the height of the state that it has
 	// read. An [*api.Error] names the reason of a refusal.

@@ -44,6 +44,7 @@ type backend struct {
 	query       func(ctx context.Context, path string, args url.Values, local bool) ([]byte, error)
 	events      map[block.Height]*block.Events // not changed during a test
 	slowFrom    block.Height                   // from here on events never come, 0 for nowhere
+	eventsBase  block.Height                   // no member has the events below this height
 	bridges     api.Bridges
 	withdrawals []api.Withdrawal
 	ready       error
@@ -218,6 +219,9 @@ func (b *backend) Events(ctx context.Context, h block.Height) (*block.Events, er
 	if b.slowFrom > 0 && h >= b.slowFrom {
 		<-ctx.Done()
 		return nil, ctx.Err()
+	}
+	if h < b.eventsBase {
+		return nil, api.NotFound("the events are pruned")
 	}
 	return b.events[h], nil
 }

@@ -14,7 +14,7 @@ import (
 
 // startPosition returns the last block that the reader of a stream has: the block in Last-Event-ID or ?after, else the
 // block below ?from, else the latest final block. The hash is zero if ?from names a future height.
-func (s *Server) startPosition(r *http.Request, query url.Values) (p api.StreamPosition, err error) {
+func (s *Server) startPosition(r *http.Request, query url.Values, filtered bool) (p api.StreamPosition, err error) {
 	ctx := r.Context()
 	if query.Has("after") && query.Has("from") {
 		return p, api.Malformed("give after or from, not both")
@@ -24,7 +24,10 @@ func (s *Server) startPosition(r *http.Request, query url.Values) (p api.StreamP
 		if err := p.UnmarshalText([]byte(text)); err != nil {
 			return p, api.Malformed(quote(text) + " is " + err.Error())
 		}
-		return p, s.checkPosition(ctx, p)
+		if err := s.checkPosition(ctx, p); err != nil || !filtered {
+			return p, err
+		}
+		return p, s.checkNextEvents(ctx, p)
 	}
 	if !query.Has("from") {
 		status := s.backend.Status() // reads no block, so that the status page also works on a halted node
@@ -37,7 +40,23 @@ func (s *Server) startPosition(r *http.Request, query url.Values) (p api.StreamP
 	if from == 0 {
 		return p, api.Malformed("from: block events start at 1")
 	}
-	return s.positionAt(ctx, from-1)
+	if p, err = s.positionAt(ctx, from-1); err != nil || !filtered {
+		return p, err
+	}
+	return p, s.checkNextEvents(ctx, p)
+}
+
+// checkNextEvents returns an error if the events of the block after p cannot be read. Once the stream has started, the
+// server can only close it, and the reader would reconnect for ever. Checking one block is enough, because the missing
+// events are always the oldest.
+func (s *Server) checkNextEvents(ctx context.Context, p api.StreamPosition) error {
+	if p.Height >= s.backend.Latest(ctx) {
+		return nil
+	}
+	return s.withSlot(ctx, func(ctx context.Context) error {
+		_, err := s.backend.Events(ctx, p.Height+1)
+		return err
+	})
 }
 
 // checkPosition returns [api.ChainReplaced] if p is not on the chain. Only a node that has caught up can say so: the

@@ -22,6 +22,10 @@ var ErrHistoryUnavailable = errors.New(
 // transaction may have been executed (PROTOCOL T4).
 var ErrReceiptGone = errors.New("no member has the receipts of the oldest blocks")
 
+// ErrEventsGone is returned when no member has the events of a block, so that it is unknown whether the block had any.
+// They have been pruned, or have not been imported yet after a restore.
+var ErrEventsGone = errors.New("no member has the events of the block")
+
 const (
 	// remoteSlots bounds the look-ups on other members at a time, remoteTimeout each of them.
 	remoteSlots   = 32
@@ -86,9 +90,9 @@ func (h *History) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool
 	return h.askOthers(ctx, tx, own)
 }
 
-// Events returns the events of a final block, nil if it has none or if all members have removed them. It returns
-// ErrHistoryUnavailable if that cannot be found out. The block may be newer than this node's newest one, since receipts
-// come from other members too.
+// Events returns the events of a final block, nil if it has none. It returns ErrEventsGone if no member has them, and
+// ErrHistoryUnavailable if a member that may have them does not respond. The block may be newer than this node's latest
+// block, since receipts come from other members too.
 func (h *History) Events(ctx context.Context, height block.Height) (*block.Events, error) {
 	e, err := h.repairer.chain.Events(height)
 	if !errors.Is(err, blockstore.ErrNoEvents) && !errors.Is(err, blockstore.ErrPruned) &&
@@ -115,7 +119,7 @@ func (h *History) Events(ctx context.Context, height block.Height) (*block.Event
 	if unknown {
 		return nil, ErrHistoryUnavailable
 	}
-	return nil, nil
+	return nil, ErrEventsGone
 }
 
 // LookUp looks for a transaction in the final blocks of this node. A transaction that is not found may be in a block

@@ -117,6 +117,12 @@ func TestEventsOfOthers(t *testing.T) {
 		"gone everywhere": {
 			own:     blockstore.ErrPruned,
 			answers: map[string]error{"node2": blockstore.ErrNoEvents, "node3": blockstore.ErrNoEvents},
+			err:     ErrEventsGone,
+		},
+		"not imported yet": {
+			own:     blockstore.ErrNoEvents,
+			answers: map[string]error{"node2": blockstore.ErrNoEvents, "node3": blockstore.ErrNoEvents},
+			err:     ErrEventsGone,
 		},
 		"one does not reply": {
 			own:     blockstore.ErrPruned,
