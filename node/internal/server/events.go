@@ -38,7 +38,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	last, err := s.startPosition(r, query, filter != nil)
+	last, err := s.startPosition(r, query, filter != nil, watched)
 	if err != nil {
 		return err
 	}

@@ -212,6 +212,18 @@ func TestClusterEventsNeedNoBlock(t *testing.T) {
 	}
 }
 
+func TestEventsGiveNoPositionOnADeadFork(t *testing.T) {
+	b := newBackend(3)
+	b.fork.Store(api.Unavailable("another history"))
+	url := serve(t, b, nil) + "/v1/events"
+	if got := openEvents(t, url+"?cluster=1", "").chunk(); got != "retry: 1000\n" {
+		t.Fatalf("the cluster stream begins with %q", got)
+	}
+	for _, query := range []string{"", "?app=1"} {
+		wantError(t, query, do(t, "GET", url+query, ""), 503, api.CodeUnavailable)
+	}
+}
+
 // A node can install a snapshot of a different chain while a stream is open.
 func TestEventsEndAtABlockOfAnotherChain(t *testing.T) {
 	for _, query := range []string{"", "?type=rare"} {

@@ -13,8 +13,11 @@ import (
 )
 
 // startPosition returns the last block that the reader of a stream has: the block in Last-Event-ID or ?after, else the
-// block below ?from, else the latest final block. The hash is zero if ?from names a future height.
-func (s *Server) startPosition(r *http.Request, query url.Values, filtered bool) (p api.StreamPosition, err error) {
+// block below ?from, else the latest final block. The hash is zero if ?from names a future height, or if the
+// reader watches the cluster on a node that is on a dead fork.
+func (s *Server) startPosition(
+	r *http.Request, query url.Values, filtered, watched bool,
+) (p api.StreamPosition, err error) {
 	ctx := r.Context()
 	if query.Has("after") && query.Has("from") {
 		return p, api.Malformed("give after or from, not both")
@@ -31,7 +34,14 @@ func (s *Server) startPosition(r *http.Request, query url.Values, filtered bool)
 	}
 	if !query.Has("from") {
 		status := s.backend.Status() // reads no block, so that the status page also works on a halted node
-		return api.StreamPosition{Height: status.Height, Hash: status.TipHash}, nil
+		p.Height = status.Height
+		// A position on a dead fork would later cause chain_replaced for a reader that has lost nothing.
+		if err := s.backend.CheckFork(); err == nil {
+			p.Hash = status.TipHash
+		} else if !watched {
+			return p, err
+		}
+		return p, nil
 	}
 	from, err := heightParam(query, "from")
 	if err != nil {
