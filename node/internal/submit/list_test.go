@@ -181,6 +181,24 @@ func TestAcceptedWaitsForLeader(t *testing.T) {
 	}
 }
 
+func TestAcceptedWithoutLeaderReportsAnEarlierAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		list := b.parsed(b.raw(0, 0), b.raw(0, 1))
+		b.view.Store(&replication.View{Leader: "node2", Term: 1})
+		if err := b.Submit(t.Context(), list[:1], api.WaitAccepted)[0].Err; err != nil {
+			t.Fatal(err)
+		}
+		b.view.Store(&replication.View{Term: 1})
+		want := []api.Code{api.UnknownOutcome().Code, api.CodeNoLeader}
+		for i, got := range b.Submit(t.Context(), list, api.WaitAccepted) {
+			if refusal, _ := errors.AsType[*api.Error](got.Err); refusal == nil || refusal.Code != want[i] {
+				t.Errorf("nonce %d: error %v, want %s", i, got.Err, want[i])
+			}
+		}
+	})
+}
+
 // The sender loads the view and then takes the lock. The owner loop stores the view and then calls LeaderChanged.
 // Either may pause in between.
 func TestAttemptsGoToThePresentLeader(t *testing.T) {

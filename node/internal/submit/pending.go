@@ -81,7 +81,8 @@ func (p *pending) resolve(r api.Receipt, err error) {
 // Submit brings up to [api.MaxList] parsed transactions to the leader, in their order, and returns an outcome for each.
 // With [api.WaitFinal] it returns when all are final or impossible. If ctx ends first, the unfinished outcomes get its
 // error. Their transactions stay pending, and may still become final. With [api.WaitAccepted] it returns when they are
-// on their way to the leader, or discards them with [api.NoLeader] if there is no leader within [NoLeaderAfter].
+// on their way to the leader, or discards them with [api.NoLeader] if there is no leader within [NoLeaderAfter]. A
+// transaction that is still pending from an earlier call then gets [api.UnknownOutcome] instead.
 func (t *Tracker) Submit(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
 	for i, s := range t.start(ctx, txs, wait) {
@@ -179,11 +180,16 @@ func (t *Tracker) awaitLeader(ctx context.Context, list []started) {
 	defer cancel()
 	defer context.AfterFunc(t.accepting, cancel)() //nolint:contextcheck // Stop also ends the wait
 	elected := t.cfg.View.Wait(ctx, hasLeader)
+	now := t.cfg.Pool.Uptime()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for i, s := range list {
 		switch {
 		case s.p == nil:
 		case elected:
-			s.p.since = t.cfg.Pool.Uptime()
+			s.p.since = now
+		case t.pending[s.p.tx.Hash()] != nil: // this node may still execute an earlier attempt
+			list[i] = started{answer: api.Outcome{Err: api.UnknownOutcome()}}
 		default:
 			list[i] = started{answer: api.Outcome{Err: api.NoLeader(0)}}
 		}
