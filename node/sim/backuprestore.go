@@ -271,6 +271,21 @@ func (d *drill) writeFiles(state *backup.State) {
 	}
 }
 
+// checkMissingEvents verifies that a restored node does not report events that await the import as "no events", which
+// its streams would skip. It checks the latest saved transaction that emitted any.
+func (d *drill) checkMissingEvents(ctx context.Context, m *machine, saved block.Height) error {
+	for _, r := range slices.Backward(d.receipts) {
+		if r.Height > saved || r.Events == "" {
+			continue
+		}
+		if events, err := m.node().Events(ctx, r.Height); events == nil && err == nil {
+			return fmt.Errorf("before the import, %s reports that block %d has no events", m.id, r.Height)
+		}
+		break
+	}
+	return nil
+}
+
 // importHistory feeds the old blocks to one node, and waits until every node has every receipt up to the saved height.
 func (d *drill) importHistory(first *machine, survey *backup.Survey, saved block.Height) error {
 	ctx := context.Background()
@@ -278,6 +293,9 @@ func (d *drill) importHistory(first *machine, survey *backup.Survey, saved block
 	// The guide imports on the first node. Another one may have installed a later snapshot, and then lacks the blocks
 	// and events between that one and the restored state for a while.
 	n := first.node()
+	if err := d.checkMissingEvents(ctx, first, saved); err != nil {
+		return err
+	}
 	var imported api.ImportedHistory
 	for _, prefix := range slices.Backward(survey.Prefixes) {
 		var history bytes.Buffer
