@@ -1,10 +1,11 @@
 // Tests the TypeScript event stream against real nodes whose chain or certificate changes. It needs no browser.
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
+import path from 'node:path';
 import { test } from 'node:test';
 import { ChainReplacedError, Client, keyFromFile } from '../../node/client/typescript/dist/index.js';
 import { Cluster, until } from './cluster.mjs';
-import { shopProgram } from './market-page.mjs';
+import { run, shopProgram, top } from './market-page.mjs';
 import { Proxy } from './proxy.mjs';
 
 const timeout = 300_000;
@@ -102,5 +103,10 @@ test('one node, behind a proxy that cuts streams and then with an untrusted cert
       const error = await follow(t, [node.url], o).ended;
       assert.match(`${error.cause?.code}`, /CERT|UNABLE_TO_VERIFY/);
     }
+  });
+
+  await t.test('pay.py exits with the certificate error', async () => {
+    const args = [path.join(top, 'node/client/python/pay.py'), cluster.key.file, shop, '1', node.url];
+    await assert.rejects(run(process.env.PYTHON, args, { timeout: 30_000 }), /CERTIFICATE_VERIFY_FAILED/);
   });
 });

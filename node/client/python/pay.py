@@ -1,9 +1,10 @@
 """Pays and follows the payment, as node/docs/API.md describes it: pay.py KEYFILE RECEIVER AMOUNT URL..."""
-import collections, contextlib, hashlib, http.client, json, os, queue, secrets, sys, threading, time, urllib.parse
+import collections, contextlib, hashlib, http.client, json, os, queue, secrets, ssl, sys, threading, time, urllib.parse
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 key_file, receiver, amount, *nodes = sys.argv[1:]
 headers = {"Authorization": "Bearer " + os.environ["BATON_TOKEN"]} if "BATON_TOKEN" in os.environ else {}
+untrusted = set()  # the nodes whose certificate failed verification on the last connection
 
 
 def request(node, path, body, read):
@@ -13,6 +14,7 @@ def request(node, path, body, read):
     try:
         with contextlib.closing(connect(url.netloc, timeout=2)) as connection:  # 2 s for each address of the name
             connection.connect()
+            untrusted.discard(node)
             connection.sock.settimeout(40)
             connection.request("POST" if body else "GET", url.path.rstrip("/") + path, body, headers)
             response = connection.getresponse()
@@ -21,6 +23,9 @@ def request(node, path, body, read):
             if response.status < 500 and response.status not in (408, 429):
                 return "refusal", json.load(response)["error"]
             return "retry", int(response.headers.get("Retry-After", 0))
+    except ssl.SSLCertVerificationError as error:
+        untrusted.add(node)
+        return ("refusal", str(error)) if untrusted == set(nodes) else ("retry", 0)
     except (OSError, ValueError, KeyError, StopIteration, http.client.HTTPException):
         return "retry", 0  # the outcome is unknown
 
