@@ -9,7 +9,6 @@ import (
 	"net/http/httptest"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -50,13 +49,11 @@ const (
 	forever   = 1 << 30
 )
 
-// withLedger runs a test in virtual time, on an account with the given balance.
-func withLedger(t *testing.T, balance int, test func(t *testing.T, l *fakeLedger)) {
+// newLedger returns a ledger whose account has the given balance. Call it in a synctest bubble.
+func newLedger(t *testing.T, balance int) *fakeLedger {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		test(t, &fakeLedger{balance: balance})
-		<-time.After(time.Minute) // abandoned requests end
-	})
+	t.Cleanup(func() { <-time.After(time.Minute) }) // abandoned requests end
+	return &fakeLedger{balance: balance}
 }
 
 var ledgerChain = client.Chain{ID: "test", Genesis: block.Hash{1}}

@@ -42,7 +42,8 @@ func (s *NodeSender) Send(ctx context.Context, messages ...json.RawMessage) (Rec
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
 	case <-ctx.Done():
-		return Receipt{}, fmt.Errorf("%w: waiting for another transaction of the account: %w", ErrUnavailable, ctx.Err())
+		return Receipt{}, fmt.Errorf("%w: waiting for another transaction of the account: %w", ErrUnavailable,
+			ctx.Err())
 	}
 	for {
 		draft, err := nextDraft(ctx, s.node, s.key)

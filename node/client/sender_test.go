@@ -101,7 +101,8 @@ func signedPayment(t *testing.T, signer client.PrivateKey, nonce uint64, maxHeig
 
 // Two copies of a service read the same nonce and pay the same amount to the same shop.
 func TestEqualPaymentsStaySeparate(t *testing.T) {
-	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
 		copies := []*client.Sender{l.newSender(t), l.newSender(t)}
 		wantSeparateReceipts(t, concurrently(10, func(i int) (client.Receipt, error) {
 			return copies[i%2].Transfer(t.Context(), pay(5))
@@ -113,7 +114,8 @@ func TestEqualPaymentsStaySeparate(t *testing.T) {
 
 func TestOverdraftInABatch(t *testing.T) {
 	const calls, rejectedCall = 200, 10
-	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
 		s := l.newSender(t)
 		outcomes := concurrently(calls, func(i int) (client.Receipt, error) {
 			if i == rejectedCall {
@@ -133,7 +135,8 @@ func TestOverdraftInABatch(t *testing.T) {
 
 func TestMoreCallsThanFitInABatch(t *testing.T) {
 	const calls = 2 * api.MaxList
-	withLedger(t, calls, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, calls)
 		s := l.newSender(t)
 		wantSeparateReceipts(t, concurrently(calls, func(int) (client.Receipt, error) {
 			return s.Transfer(t.Context(), pay(1))
@@ -143,7 +146,8 @@ func TestMoreCallsThanFitInABatch(t *testing.T) {
 }
 
 func TestLoneRejectionCostsNothing(t *testing.T) {
-	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
 		_, err := l.newSender(t).Transfer(t.Context(), pay(overdraft))
 		wantRejected(t, err, api.CodeRejected)
 		synctest.Wait()
@@ -173,7 +177,8 @@ var complications = map[string]func(t *testing.T, l *fakeLedger) (client.Receipt
 func TestRejectionIsFinal(t *testing.T) {
 	for name, payTooMuch := range complications {
 		t.Run(name, func(t *testing.T) {
-			withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newLedger(t, 1000)
 				_, err := payTooMuch(t, l)
 				wantRejected(t, err, api.CodeRejected)
 				l.fundAndReplay()
@@ -181,7 +186,8 @@ func TestRejectionIsFinal(t *testing.T) {
 			})
 		})
 		t.Run(name+", and the original wins", func(t *testing.T) {
-			withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newLedger(t, 1000)
 				l.override = func(tx ledgerTx) *api.Error {
 					if tx.isNoop() { // the account is funded and a delayed copy arrives just before the no-op
 						l.balance = overdraft
@@ -197,7 +203,8 @@ func TestRejectionIsFinal(t *testing.T) {
 			})
 		})
 		t.Run(name+", and the no-op is refused", func(t *testing.T) {
-			withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newLedger(t, 1000)
 				l.fee = 1001
 				_, err := payTooMuch(t, l)
 				if unknown := wantUnknown(t, err); !client.IsCode(unknown.Reason, api.CodeRejected) {
@@ -210,7 +217,8 @@ func TestRejectionIsFinal(t *testing.T) {
 
 // An account that cannot pay for a no-op cannot fill a gap. The calls behind the gap must not wait forever.
 func TestRefusedNoopEndsTheBatch(t *testing.T) {
-	withLedger(t, 15, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 15)
 		l.fee = 10
 		s := l.newSender(t)
 		senders := []*client.Sender{s, s, s, s.WithHook(new(order).swap)}
@@ -235,7 +243,8 @@ func TestNothingElseProvesDeath(t *testing.T) {
 		{Status: http.StatusNotFound, Code: api.CodeNotFound},
 	} {
 		t.Run(string(refusal.Code), func(t *testing.T) {
-			withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newLedger(t, 1000)
 				l.dropResponses = 1
 				l.override = func(tx ledgerTx) *api.Error {
 					if tx.Nonce < uint64(len(l.executed)) && !tx.isNoop() {
@@ -263,7 +272,8 @@ func TestNothingElseProvesDeath(t *testing.T) {
 // Several callers share a sender during an outage. Each learns the outcome of its own payment afterwards.
 func TestEachCallResumesItsOwnTransaction(t *testing.T) {
 	for _, executed := range []bool{false, true} {
-		withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		synctest.Test(t, func(t *testing.T) {
+			l := newLedger(t, 1000)
 			if executed {
 				l.dropResponses = forever
 			} else {
@@ -297,7 +307,8 @@ func TestEachCallResumesItsOwnTransaction(t *testing.T) {
 
 // A call that ends in the queue has signed nothing, and does not disturb the others.
 func TestCallEndsInTheQueue(t *testing.T) {
-	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
 		l.dropRequests = 5
 		s := l.newSender(t)
 		deadlines := []time.Duration{time.Minute, 5 * roundTrip, time.Minute}
@@ -314,7 +325,8 @@ func TestCallEndsInTheQueue(t *testing.T) {
 
 // A transaction that never gets a final response must not hold back the results of its batch for good.
 func TestStuckTransactionInABatch(t *testing.T) {
-	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
 		const stuck = 7
 		l.override = func(tx ledgerTx) *api.Error {
 			if tx.Messages[0].Amount == stuck {
@@ -329,7 +341,7 @@ func TestStuckTransactionInABatch(t *testing.T) {
 			}
 			return s.Transfer(t.Context(), pay(5))
 		})
-		wantUnknown(t, outcomes[2].Err)
+		_ = wantUnknown(t, outcomes[2].Err)
 		wantSeparateReceipts(t, []client.Outcome{outcomes[0], outcomes[1], outcomes[3]})
 		l.want(t, 3, 1)
 	})
@@ -337,7 +349,8 @@ func TestStuckTransactionInABatch(t *testing.T) {
 
 func TestResumeFillsMissingNonces(t *testing.T) {
 	for _, missing := range []int{3, api.MaxList} {
-		withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		synctest.Test(t, func(t *testing.T) {
+			l := newLedger(t, 1000)
 			tx := signedPayment(t, key(1), uint64(missing), 0, 5)
 			if receipt, err := l.newSender(t).Resume(t.Context(), tx); err != nil || receipt.Hash != tx.Hash() {
 				t.Errorf("got %+v, %v", receipt, err)
@@ -350,7 +363,8 @@ func TestResumeFillsMissingNonces(t *testing.T) {
 // After a crash, a service resumes its open orders in any order. They fill each other's gaps.
 func TestConcurrentResumesNeedNoNoops(t *testing.T) {
 	const orders = 5
-	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
 		s := l.newSender(t)
 		wantSeparateReceipts(t, concurrently(orders, func(i int) (client.Receipt, error) {
 			return s.Resume(t.Context(), signedPayment(t, key(1), uint64(orders-1-i), 0, 5))
@@ -363,7 +377,8 @@ func TestConcurrentResumesNeedNoNoops(t *testing.T) {
 func TestResumeKeepsMaxHeight(t *testing.T) {
 	const maxHeight = 1
 	for nonce, noops := range map[uint64]int{0: 1, 3: 3} {
-		withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+		synctest.Test(t, func(t *testing.T) {
+			l := newLedger(t, 1000)
 			s := l.newSender(t)
 			if _, err := s.Transfer(t.Context(), pay(1)); err != nil {
 				t.Fatal(err)
@@ -378,7 +393,8 @@ func TestResumeKeepsMaxHeight(t *testing.T) {
 
 // Whoever can write to a service's database must not be able to have a payment signed, or to burn fees on no-ops.
 func TestResumeSignsOnlyItsOwnTransactionsAgain(t *testing.T) {
-	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
 		s := l.newSender(t)
 		if _, err := s.Transfer(t.Context(), pay(1)); err != nil {
 			t.Fatal(err)
@@ -394,7 +410,7 @@ func TestResumeSignsOnlyItsOwnTransactionsAgain(t *testing.T) {
 		wantRejected(t, resume(s, altered), api.CodeBadNonce)
 		wantRejected(t, resume(s, signedPayment(t, otherKey, 0, 0, 5)), api.CodeBadNonce)
 		wantRejected(t, resume(l.newClient(t).NewSender(bothKeys), genuine), api.CodeBadNonce)
-		wantUnknown(t, resume(s, signedPayment(t, otherKey, 1000, 0, 5)))
+		_ = wantUnknown(t, resume(s, signedPayment(t, otherKey, 1000, 0, 5)))
 
 		otherAccount := client.AccountKeys{Account: pub(3), Keys: []client.PrivateKey{key(1)}}
 		for _, tx := range []*block.Tx{nil, signedPayment(t, otherAccount, 0, 0, 5)} {
@@ -408,7 +424,8 @@ func TestResumeSignsOnlyItsOwnTransactionsAgain(t *testing.T) {
 
 // The key that signed an open order has been removed from the account. The new key cancels the transaction.
 func TestResumeAfterKeyRotation(t *testing.T) {
-	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
 		o := &order{tx: signedPayment(t, key(1), 0, 0, 5)}
 		l.override = func(tx ledgerTx) *api.Error {
 			if tx.raw.Verify(pub(1)) {
@@ -425,7 +442,8 @@ func TestResumeAfterKeyRotation(t *testing.T) {
 
 // Without a hook, nothing would record a replacement, so a second Resume of the same transaction would pay again.
 func TestResumeWithoutHookNeverSignsAgain(t *testing.T) {
-	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
 		s := l.newSender(t)
 		if _, err := s.Transfer(t.Context(), pay(1)); err != nil {
 			t.Fatal(err)
@@ -440,7 +458,8 @@ func TestResumeWithoutHookNeverSignsAgain(t *testing.T) {
 // other calls must fail before anything is stored.
 func TestSlowHooksUnderOverload(t *testing.T) {
 	const calls, interval, hookTime = 1000, 5 * time.Millisecond, 11 * time.Millisecond
-	withLedger(t, calls, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, calls)
 		s := l.newSender(t).WithHook(func(ctx context.Context, _, _ *block.Tx) error {
 			select {
 			case <-time.After(hookTime):
@@ -469,7 +488,8 @@ func TestSlowHooksUnderOverload(t *testing.T) {
 
 // Two copies of a service find the same dead transaction. The hook lets only one of them sign again.
 func TestHookAdmitsOneReplacement(t *testing.T) {
-	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
 		dead := signedPayment(t, key(1), 0, 0, 5)
 		if _, err := l.newSender(t).Transfer(t.Context(), pay(1)); err != nil {
 			t.Fatal(err)
@@ -492,7 +512,8 @@ func TestHookAdmitsOneReplacement(t *testing.T) {
 
 // A hook that fails or panics sends nothing, and leaves no gap for the rest of the batch.
 func TestFailingHookUsesNoNonce(t *testing.T) {
-	withLedger(t, 1000, func(t *testing.T, l *fakeLedger) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
 		errDatabase := errors.New("the database is down")
 		hooks := []client.Hook{
 			nil,

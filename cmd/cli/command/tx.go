@@ -250,7 +250,8 @@ func (f *TxFlags) printReceipt(cmd *cobra.Command, receipt client.Receipt) error
 // errNotSent.
 func (f *TxFlags) Submit(cmd *cobra.Command, message json.RawMessage) (client.Receipt, error) {
 	if f.salt != "" && !cmd.Flags().Changed("nonce") {
-		return client.Receipt{}, errors.New("--salt requires --nonce: with a new nonce, this would be a new transaction")
+		return client.Receipt{}, errors.New(
+			"--salt requires --nonce: with a new nonce, this would be a new transaction")
 	}
 	keys, err := f.keys()
 	if err != nil {
@@ -345,7 +346,8 @@ func (f *TxFlags) withHint(err error) error {
 		return fmt.Errorf("%w; repeat the same command with %s to learn the outcome; %s", err, f.resendFlags(),
 			firstAttemptHint)
 	case errors.Is(err, client.ErrEarlierAttempt):
-		return fmt.Errorf("%w; to try again without paying twice, repeat the same command with %s", err, f.resendFlags())
+		return fmt.Errorf("%w; to try again without paying twice, repeat the same command with %s", err,
+			f.resendFlags())
 	case client.IsCode(err, api.CodeReceiptGone):
 		return fmt.Errorf("%w; look at the balances, or for nonce %d in an export of the old blocks", err, f.nonce)
 	case client.IsCode(err, api.CodeBadNonce) && f.salt == "":

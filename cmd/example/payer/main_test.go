@@ -23,7 +23,7 @@ type fixture struct {
 	db *sql.DB
 }
 
-func withOrder(t *testing.T, amount string, test func(t *testing.T, f fixture)) {
+func withOrder(t *testing.T, amount string, test func(f fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := apptest.NewCluster(t, 1, shop.New(), apptest.Options{
@@ -38,7 +38,7 @@ func withOrder(t *testing.T, amount string, test func(t *testing.T, f fixture)) 
 			apptest.Account("receiver").String(), amount); err != nil {
 			t.Fatal(err)
 		}
-		test(t, fixture{c, t, db})
+		test(fixture{c, t, db})
 	})
 }
 
@@ -97,20 +97,20 @@ func TestCrashBeforeSending(t *testing.T) {
 }
 
 func TestCrashBeforeRecordingTheReceipt(t *testing.T) {
-	withOrder(t, "5", func(t *testing.T, f fixture) {
-		if _, err := f.Client().Submit(t.Context(), f.crashAfterStoring(nil)); err != nil {
-			t.Fatal(err)
+	withOrder(t, "5", func(f fixture) {
+		if _, err := f.Client().Submit(f.t.Context(), f.crashAfterStoring(nil)); err != nil {
+			f.t.Fatal(err)
 		}
 		f.finish("paid", "5")
 	})
 }
 
 func TestTwoCopiesReadTheSameOrder(t *testing.T) {
-	withOrder(t, "5", func(t *testing.T, f fixture) {
+	withOrder(t, "5", func(f fixture) {
 		stale, _ := f.read()
 		f.crashAfterStoring(nil)
-		if _, err := pay(t.Context(), f.db, f.newSender(), stale); !errors.Is(err, errTakenOver) {
-			t.Errorf("the slower copy got %v", err)
+		if _, err := pay(f.t.Context(), f.db, f.newSender(), stale); !errors.Is(err, errTakenOver) {
+			f.t.Errorf("the slower copy got %v", err)
 		}
 		f.finish("paid", "5")
 	})
@@ -118,15 +118,15 @@ func TestTwoCopiesReadTheSameOrder(t *testing.T) {
 
 // The rejection of one transaction must not close an order that holds another one by now.
 func TestStaleRejectionIsNotRecorded(t *testing.T) {
-	withOrder(t, "500", func(t *testing.T, f fixture) {
+	withOrder(t, "500", func(f fixture) {
 		first := f.crashAfterStoring(nil)
 		stale, _ := f.read()
 		f.crashAfterStoring(first)
-		if _, err := pay(t.Context(), f.db, f.newSender(), stale); !errors.Is(err, errTakenOver) {
-			t.Errorf("the slower copy got %v", err)
+		if _, err := pay(f.t.Context(), f.db, f.newSender(), stale); !errors.Is(err, errTakenOver) {
+			f.t.Errorf("the slower copy got %v", err)
 		}
 		if _, state := f.read(); state != "open" {
-			t.Errorf("the order is %s", state)
+			f.t.Errorf("the order is %s", state)
 		}
 		f.finish("rejected", "")
 	})
