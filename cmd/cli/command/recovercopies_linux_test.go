@@ -46,3 +46,28 @@ func TestSurvivorIsOlderThanTheBackup(t *testing.T) {
 	next.pay()
 	next.wantPaid(4)
 }
+
+// A pruned replica that is ahead of the backup can only export a state, which no blocks link to the restored one.
+func TestRestoreContinuesFromALaterState(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 1)
+	s.start()
+	s.pay()
+	s.backUp(0)
+	s.pay()
+	s.pay()
+	state, blocks := filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "blocks")
+	s.good(s.on(0, "block export --state --out "+state)...)
+	s.good(s.on(0, "block export --from 3 --out "+blocks)...)
+	s.stop()
+
+	next, restore := s.successor(1)
+	s.good(restore...)
+	clitest.MustHave(t, s.fails(append(next.recoverCommand(0), "--from", blocks)...), "`block export --state`")
+	s.good(append(next.recoverCommand(0), "--from", state)...)
+	next.start()
+	next.pay()
+	next.wantPaid(4)
+}

@@ -42,6 +42,7 @@ type Importer struct {
 	// Blocks above the height lostAbove need a term above lostTerm, see RefuseLost.
 	lostAbove block.Height
 	lostTerm  uint64
+	skipAhead bool // see SkipAhead
 
 	genesis    *block.Block
 	st         *chain.State // after the last executed block
@@ -74,6 +75,10 @@ func (im *Importer) RefuseLost(height block.Height, term uint64) {
 	im.lostAbove = height
 	im.lostTerm = term
 }
+
+// SkipAhead lets the state of an archive replace a shorter chain in the store, instead of failing with [ErrGap]. No
+// hashes link the two, but the state's block must be signed by a key that the shorter chain's rotations allow.
+func (im *Importer) SkipAhead() { im.skipAhead = true }
 
 func (im *Importer) begin(ctx context.Context) error {
 	tip, hash := im.store.Tip()
@@ -228,7 +233,7 @@ func (im *Importer) readSnapshot(ctx context.Context, a *Reader, e Entry) error 
 	if h <= im.st.Height() {
 		return cmp.Or(im.checkSignature(e), im.checkStored(e.Block))
 	}
-	if im.st.Height() > 0 {
+	if im.st.Height() > 0 && !im.skipAhead {
 		return fmt.Errorf("%w: the archive starts with the state of block %d, but the directory has blocks up to %d",
 			ErrGap, h, im.st.Height())
 	}

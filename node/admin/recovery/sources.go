@@ -47,7 +47,7 @@ func (a *Agent) prepare(ctx context.Context, intent Intent, o *Options) error {
 		return err
 	}
 	for _, s := range o.Sources {
-		if err := a.read(ctx, s); err != nil {
+		if err := a.read(ctx, s, o.Origin != nil); err != nil {
 			return fmt.Errorf("%s: %w", s.Name, err)
 		}
 		if end, err = a.execute(o.Force.Tail); err != nil { //nolint:contextcheck // its writes are not interrupted
@@ -125,11 +125,21 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 	return end, nil
 }
 
-// read adds the blocks of a source that the directory lacks.
-func (a *Agent) read(ctx context.Context, s Source) error {
+// exportState is the advice for a source whose blocks do not reach down to the restored state.
+const exportState = "export its chain with `block export --state`, and name that file in --from instead"
+
+// read adds the blocks of a source that the directory lacks. If the directory was restored from a backup, a later state
+// in an archive replaces its chain: the backup still has that chain (PROTOCOL F8).
+func (a *Agent) read(ctx context.Context, s Source, restored bool) error {
 	if s.Directory == nil {
 		return a.importing(ctx, func(im *archive.Importer) error {
+			if restored {
+				im.SkipAhead()
+			}
 			err := im.Read(ctx, bufio.NewReader(s.Archive))
+			if errors.Is(err, archive.ErrGap) && restored {
+				return fmt.Errorf("%w: %s", err, exportState)
+			}
 			if errors.Is(err, archive.ErrGap) {
 				return fmt.Errorf("%w: name an archive with the blocks in between; or else, for an archive with a "+
 					"state, move this directory away, keep it, and run `recover start` with that archive first", err)
@@ -147,6 +157,10 @@ func (a *Agent) read(ctx context.Context, s Source) error {
 	}
 	if other.Position.Tip.Height == 0 {
 		return errors.New("the directory has no blocks")
+	}
+	if restored && other.Base > own.Final.Height+1 {
+		return fmt.Errorf("it has pruned block %d, which follows the restored state: %s", own.Final.Height+1,
+			exportState)
 	}
 	from := a.cfg.local(s.Directory)
 	if best([]*NodeStatus{own, other}) == other {
