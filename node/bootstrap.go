@@ -108,7 +108,8 @@ func (n *Node) checkFirstState() error {
 			chain.ErrNoCode, st.ChainVersion(), strings.Join(n.ex.CodeVersions(), ", "))
 	}
 	return fmt.Errorf(`%w: the application's Genesis function no longer produces the state that the "block0" section `+
-		"records: to start a new chain, run `init` again", chain.ErrBadGenesis)
+		"records: if the chain has never started, stop the nodes, delete that section from every copy of the genesis "+
+		"file, delete the data directories, start the nodes, and run `bootstrap`", chain.ErrBadGenesis)
 }
 
 // Bootstrap implements server.Operator. The proposer stores the permission, and other nodes pass the request on to it.

@@ -21,6 +21,11 @@ type BlockZeroRecord struct {
 	StateRoot block.Hash `json:"state_root"`
 }
 
+// String returns the section as it appears in a genesis file.
+func (r BlockZeroRecord) String() string {
+	return fmt.Sprintf(`{"source":"%v","state_root":"%v"}`, r.Source, r.StateRoot)
+}
+
 // RecordBlockZero runs the App's Genesis function and stores the result in g.BlockZero. Call it after the last change
 // to g, before the chain starts. It returns the errors of [New] and [Executor.Genesis].
 func (g *Genesis) RecordBlockZero(apps ...App) error {

@@ -209,7 +209,64 @@ func TestNoBootstrapAfterChangedGenesis(t *testing.T) {
 	s.program = New("baton", allModules, revisedLogbook{newLogbook(false).Apps[0]})
 	s.start("--no-supervise")
 	s.status("the node waits", func(st api.Status) bool { return strings.Contains(st.Health, "no permission") })
-	clitest.MustHave(t, s.fails(s.on(0, "bootstrap")...), "run `init` again")
+	clitest.MustHave(t, s.fails(s.on(0, "bootstrap")...), "delete that section")
+	clitest.MustHave(t, s.good(s.on(0, "config check --local")...), "Genesis function does not produce")
+
+	s.stop()
+	s.must(os.RemoveAll(s.file(0, "data")))
+	s.setBlockZero("")
+	s.start("--no-supervise")
+	s.status("the node waits", func(st api.Status) bool { return strings.Contains(st.Health, "no permission") })
+	s.good(s.on(0, "bootstrap")...)
+	s.pay()
+}
+
+// setBlockZero replaces the "block0" section of the genesis file, or deletes it for "".
+func (s *site) setBlockZero(section string) {
+	var fields map[string]json.RawMessage
+	data, err := os.ReadFile(s.dir + "/genesis.json")
+	s.must(err)
+	s.must(json.Unmarshal(data, &fields))
+	if fields["block0"] = json.RawMessage(section); section == "" {
+		delete(fields, "block0")
+	}
+	data, err = json.Marshal(fields)
+	s.must(err)
+	s.must(os.WriteFile(s.dir+"/genesis.json", data, 0o600))
+}
+
+// Without a record, only the data directory knows block 0 once the Genesis function has changed.
+func TestBlockZeroSectionAfterChangedGenesis(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSiteOf(t, newLogbook(false), 1)
+	files, err := s.program.Open(s.file(0, "config.json"))
+	s.must(err)
+	record := files.Genesis.BlockZero
+	want, check := `"block0": `+record.String(), s.on(0, "config check")
+	s.setBlockZero("")
+	s.start("--no-supervise")
+	s.pay()
+	clitest.MustHave(t, s.good(check...), want)
+	s.stop()
+
+	s.program = New("baton", allModules, revisedLogbook{newLogbook(false).Apps[0]})
+	s.start("--no-supervise")
+	s.pay()
+	if out := s.good(check...); strings.Contains(out, "state_root") || !strings.Contains(out, "cannot confirm") {
+		t.Errorf("on a running node: %s", out)
+	}
+	s.stop()
+	clitest.MustHave(t, s.good(check...), want)
+
+	record.StateRoot[0]++
+	s.setBlockZero(record.String())
+	for _, command := range [][]string{check, s.on(0, "run --no-supervise")} {
+		if out := s.fails(command...); !strings.Contains(out, want) || strings.Contains(out, "reinit") {
+			t.Errorf("%v with a wrong section: %s", command, out)
+		}
+	}
 }
 
 // An edit invalidates the record of block 0. `config check` prints the new record, and a restore writes it.

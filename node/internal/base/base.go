@@ -128,11 +128,27 @@ func Open(cfg *Config, files Files) (_ *Base, err error) {
 	if err != nil {
 		return nil, b.DirError(err)
 	}
+	b.warnOfMissingRecord()
 	b.Repairer = repair.New(repair.Config{
 		Store: b.Store, Signers: cfg.Genesis.Signers(), Genesis: b, Logger: cfg.Logger,
 	})
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	return b, nil
+}
+
+// warnOfMissingRecord logs the "block0" section that the genesis file lacks. Only a directory with blocks is sure to
+// have the chain's block 0, because an empty one takes it from the current Genesis function.
+func (b *Base) warnOfMissingRecord() {
+	source := b.Executor.GenesisSource()
+	if b.cfg.Genesis.BlockZero.Source == source {
+		return
+	}
+	advice := "add the one that `config check` prints on a node that has blocks"
+	if zero, _ := b.Store.GenesisFrom(source); zero != nil && b.Store.Committed().Height > 0 {
+		advice = fmt.Sprintf(`set "block0": %v`, chain.BlockZeroRecord{Source: source, StateRoot: zero.Header.StateRoot})
+	}
+	b.cfg.Logger.Warn().Msg("the genesis file has no valid block0 section, so an empty node cannot join after the " +
+		"application's Genesis function has changed: in every copy, " + advice)
 }
 
 // DirError adds the name of the data directory to err, and for a stale copy the command that replaces it.

@@ -91,6 +91,7 @@ func compareChains(own peerapi.ChainIdentity, peer string, other peerapi.ChainId
 	default:
 		return fmt.Sprintf(
 			"%s has another genesis.json with the same chain id: its genesis block is %v, this node's is %v; %s",
-			peer, other.Genesis, own.Genesis, advice)
+			peer, other.Genesis, own.Genesis,
+			advice+", with the block0 section that `config check` prints on a node that has blocks")
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/admin"
@@ -25,8 +26,9 @@ type Comparison struct {
 	fatal []error
 }
 
-// compareWithCluster compares the files of a processor with the other nodes that run.
-func (n *Node) compareWithCluster(ctx context.Context, files *config.Node) Comparison {
+// compareWithCluster compares the files of a processor with the other nodes that run. genesis is the hash of its block
+// 0, or zero if that is unknown.
+func (n *Node) compareWithCluster(ctx context.Context, files *config.Node, genesis block.Hash) Comparison {
 	out := Comparison{Compared: []string{}, Differences: []string{}}
 	answers, err := Inspect[api.Settings](ctx, n, api.TopicSettings)
 	if err != nil {
@@ -34,8 +36,8 @@ func (n *Node) compareWithCluster(ctx context.Context, files *config.Node) Compa
 	}
 	cfg := withStoredPeers(files)
 	own := cfg.Settings(files.GossipKeys)
-	own.Genesis, _ = n.Binary.GenesisHash(files.Genesis, nil) // zero if it is unknown
-	by := map[string][]string{}                               // the nodes that have each difference
+	own.Genesis = genesis
+	by := map[string][]string{} // the nodes that have each difference
 	fatal := map[string]bool{}
 	for _, a := range answers {
 		var texts []string

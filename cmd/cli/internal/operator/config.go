@@ -2,7 +2,6 @@ package operator
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -10,10 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/cmd/cli/internal/host"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -34,7 +31,7 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 	if err != nil {
 		return nil, err
 	}
-	genesisWarnings, err := n.Binary.checkBlockZero(files)
+	genesis, genesisWarnings, err := n.Binary.checkBlockZero(ctx, files)
 	if err != nil {
 		return nil, fmt.Errorf("genesis %s: %w", files.Config.Paths().Genesis, err)
 	}
@@ -49,7 +46,7 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 	}
 	var others Comparison
 	if !local && !files.Config.Replica() {
-		others = n.compareWithCluster(ctx, files)
+		others = n.compareWithCluster(ctx, files, genesis)
 	}
 	if err := errors.Join(others.fatal...); err != nil {
 		return nil, fmt.Errorf("%s does not fit the running cluster: %w", n.ConfigFile, err)
@@ -58,32 +55,6 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 		OK: true, ChainID: files.Genesis.ChainID, Config: files.Config, Comparison: others,
 		Warnings: append(n.Binary.configWarnings(files), genesisWarnings...),
 	}, nil
-}
-
-// checkBlockZero returns an error if the node could not obtain block 0, and a warning if the genesis file does not
-// record it.
-func (b *Binary) checkBlockZero(files *config.Node) (warnings []string, _ error) {
-	executor, err := chain.New(files.Genesis, b.Apps...)
-	if _, statErr := os.Stat(filepath.Join(files.Config.Paths().DataDir, blockstore.PermissionFile)); statErr == nil {
-		executor, err = b.Executor(files.Genesis) // the node that starts the chain needs its first version
-	}
-	if err != nil {
-		return nil, err
-	}
-	zero, err := executor.BlockZero(StoppedDir(files.Config.Paths().DataDir))
-	if errors.Is(err, chain.ErrNoCode) && files.Config.HasData() { // the running node has it
-		return []string{err.Error()}, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	record := chain.BlockZeroRecord{Source: executor.GenesisSource(), StateRoot: zero.Header.StateRoot}
-	if record == files.Genesis.BlockZero {
-		return nil, nil
-	}
-	section, err := json.Marshal(record)
-	return []string{fmt.Sprintf(`%s was written or edited by hand: set "block0": %s in every copy, so that new nodes `+
-		"can still join after the application has changed", files.Config.Paths().Genesis, section)}, err
 }
 
 // configWarnings returns the settings of a node that are valid, and may not be what the operator wants.
