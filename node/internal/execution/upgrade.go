@@ -35,7 +35,8 @@ func (e *Engine) Initiate(p *chain.Proposal) {
 }
 
 // ErrNoState is returned by [MissingCode] while a node that cannot reproduce block 0 waits for its first state.
-var ErrNoState = errors.New("this node has not fetched a state yet")
+var ErrNoState = errors.New("this node has not fetched a state yet: " +
+	"if no processor has stored one, `block export --state` on a running processor does")
 
 // MissingCode returns why this node cannot execute the block after a state, nil if it can.
 func MissingCode(ex *chain.Executor, st *chain.State) error {

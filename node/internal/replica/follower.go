@@ -76,9 +76,12 @@ func (f *follower) next() (from, to block.Height, ok bool) {
 // run extends the chain until ctx ends.
 func (f *follower) run(ctx context.Context) {
 	pause, outdated := fetchRetry, false
+	if err := f.outdated(); errors.Is(err, execution.ErrNoState) {
+		f.log.Warn().Err(err).Msg("this program cannot reproduce block 0, so the replica waits for a processor's state")
+	}
 	for {
 		var retry <-chan time.Time
-		if err := f.outdated(); err != nil && !outdated {
+		if err := f.outdated(); err != nil && !outdated && !errors.Is(err, execution.ErrNoState) {
 			outdated = true
 			f.log.Error().Err(err).Msg(
 				"this replica stays at the last block that its program can execute, and goes on serving reads")
