@@ -183,13 +183,17 @@ func overviewText(o *recovery.Overview) string {
 // bestCopyText names the command that continues from the best copy of the chain.
 func (p *Program) bestCopyText(o *recovery.Overview, chainID string) string {
 	best := o.Best
-	switch {
-	case best == nil:
+	if best == nil {
 		return ""
-	case best.State != nil:
-		text := fmt.Sprintf("\nThe best copy is the backup of block %d. If no better disk can be brought back, stop "+
+	}
+	var text string
+	for _, s := range best.Unrestorable {
+		text += "\n" + s.UnrestorableText()
+	}
+	if best.State != nil {
+		text += fmt.Sprintf("\nThe best copy is the backup of block %d. If no better disk can be brought back, stop "+
 			"all old nodes,\nand follow BACKUP.md with:\n  %s restore --from %s --key FILE --hosts HOSTS --out DIR\n",
-			best.State.Height, p.Program, best.State.Location)
+			best.State.Height, p.Program, best.State.Prefix)
 		if best.AddDisk {
 			text += fmt.Sprintf("%s has later blocks that are not known to be final. To keep them, pass its data "+
 				"directory to\n`recover start --restored` with --from.\n", best.Node)
@@ -201,7 +205,7 @@ func (p *Program) bestCopyText(o *recovery.Overview, chainID string) string {
 		lost = " --lost " + strings.Join(o.Silent, ",")
 		condition = "If the nodes that do not respond are lost for good"
 	}
-	return fmt.Sprintf("\nThe best copy is the disk of %s. %s, stop %[1]s and run there:\n"+
+	return text + fmt.Sprintf("\nThe best copy is the disk of %s. %s, stop %[1]s and run there:\n"+
 		"  %[3]s recover start --chain-id %s%s\n", best.Node, condition, p.Program, chainID, lost)
 }
 

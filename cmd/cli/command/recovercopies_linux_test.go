@@ -3,6 +3,7 @@ package command
 import (
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
@@ -28,8 +29,9 @@ func TestSurvivorIsOlderThanTheBackup(t *testing.T) {
 
 	const recoverStart = "recover start --chain-id mine"
 	clitest.MustHave(t, s.good(s.on(0, "recover show")...), saved, "the disk of node1", "baton "+recoverStart)
-	clitest.MustHave(t, s.good(survivor.on(0, "recover show")...), "baton restore --from "+saved)
-	clitest.MustHave(t, s.fails(survivor.on(0, recoverStart)...), "restore --from "+saved, "--force stale")
+	prefix, _, _ := strings.Cut(saved, "/states/")
+	clitest.MustHave(t, s.good(survivor.on(0, "recover show")...), "baton restore --from "+prefix+" --key")
+	clitest.MustHave(t, s.fails(survivor.on(0, recoverStart)...), "restore --from "+prefix+"`", "--force stale")
 
 	// An unreachable store does not block the recovery.
 	survivor.set(0, "backup.to", filepath.Join(t.TempDir(), "unmounted"))
@@ -40,7 +42,7 @@ func TestSurvivorIsOlderThanTheBackup(t *testing.T) {
 	blocks := filepath.Join(t.TempDir(), "blocks")
 	s.good(s.on(0, "block export --out "+blocks)...)
 	next, restore := s.successor(1)
-	s.good(append(restore, "--from", saved)...)
+	s.good(append(restore, "--from", prefix)...)
 	s.good(append(next.recoverCommand(0), "--from", blocks)...)
 	next.start()
 	next.pay()
@@ -70,4 +72,20 @@ func TestRestoreContinuesFromALaterState(t *testing.T) {
 	next.start()
 	next.pay()
 	next.wantPaid(4)
+}
+
+// Blocks above the highest state cannot be restored, so a recovery reports them and continues.
+func TestRecoveryReportsBlocksAboveTheSavedState(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 1)
+	s.start()
+	s.pay()
+	prefix, _, _ := strings.Cut(s.backUp(0).State, "/")
+	s.stop()
+	s.put(prefix+"/blocks/000000000000/000000000002-000000000040-20260101T000000.000Z-node2", []byte("blocks"))
+	for _, command := range []string{"recover show", "recover start --chain-id mine"} {
+		clitest.MustHave(t, s.good(s.on(0, command)...), "blocks up to 40", "cannot be restored")
+	}
 }

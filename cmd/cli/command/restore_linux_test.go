@@ -190,7 +190,7 @@ func TestRecoveryAfterChangedGenesis(t *testing.T) {
 		s.startNode(i, "--no-supervise")
 	}
 	s.awaitOthers()
-	s.good(s.on(0, "recover start --chain-id mine")...)
+	clitest.MustHave(t, s.warns(s.on(0, "recover start --chain-id mine")...), "no state of this chain")
 	s.startNode(0, "--no-supervise")
 	s.pay()
 	s.wantPaid(2)

@@ -36,6 +36,9 @@ func ListStates(ctx context.Context, store Store, location string, source block.
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	found := recovery.Backups{States: slices.Clone(l.found)}
+	if err == nil && len(found.States) == 0 {
+		err = errors.New("it contains no state of this chain, so it may not be mounted")
+	}
 	if err != nil {
 		found.Error = fmt.Sprintf("%s: %v", location, err)
 	}
@@ -70,15 +73,39 @@ func (l *stateLister) addHighest(ctx context.Context, prefix string) error {
 		return fmt.Errorf("%s: %w", prefix, err)
 	}
 	states, _, err := listStates(ctx, l.store, prefix)
-	if i := slices.IndexFunc(states, func(s stateFile) bool { return !l.ofOtherChain(ctx, s.name) }); i >= 0 {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.found = append(l.found, recovery.SavedState{
-			Location: l.location + "/" + states[i].name, Formed: core.Term(formed), Height: states[i].height,
-			Time: states[i].time,
-		})
+	i := slices.IndexFunc(states, func(s stateFile) bool { return !l.ofOtherChain(ctx, s.name) })
+	if i < 0 {
+		return err
 	}
-	return err
+	l.mu.Lock()
+	l.found = append(l.found, recovery.SavedState{
+		Location: l.location + "/" + states[i].name, Prefix: l.location + "/" + prefix, Formed: core.Term(formed),
+		Height: states[i].height, Time: states[i].time,
+	})
+	l.mu.Unlock()
+	last, errBlocks := l.lastBlock(ctx, prefix) // the state is already recorded, in case this hangs
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.found[len(l.found)-1].LastBlock = last
+	return errors.Join(err, errBlocks)
+}
+
+// lastBlock returns the height of the highest block in a prefix, or 0 if there is none.
+func (l *stateLister) lastBlock(ctx context.Context, prefix string) (block.Height, error) {
+	groups, err := EmptySurvey(l.store).listGroups(ctx, prefix)
+	if err != nil {
+		return 0, err
+	}
+	for _, group := range groups {
+		segments, _, err := listSegments(ctx, l.store, prefix, group)
+		if err != nil {
+			return 0, err
+		}
+		if len(segments) > 0 {
+			return segments[0].To, nil
+		}
+	}
+	return 0, nil
 }
 
 // ofOtherChain reports whether a state names another genesis file. An unreadable state may belong to this chain.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // stuckPrefix is a store on a mount that hangs when one prefix is listed, regardless of the context.
@@ -41,13 +42,24 @@ func TestListStates(t *testing.T) {
 	save(foreign, 100, theirs)
 	highest, latest := save(first, 9, ours), save(recovered, 3, ours)
 
+	for _, to := range []block.Height{9, groupSize + 2, groupSize + 7} {
+		name := segmentName(first, api.HeightRange{From: to - 1, To: to}, time.Unix(1, 0), "node1")
+		if err := store.Put(t.Context(), name, strings.NewReader("blocks")); err != nil {
+			t.Fatal(err)
+		}
+	}
+
 	got := ListStates(t.Context(), store, "store/", ours)
 	if s := got.States; got.Error != "" || len(s) != 2 || s[0].Location != latest || s[0].Formed != 77 ||
-		s[1].Location != highest || s[1].Height != 9 {
+		s[1].Location != highest || s[1].Height != 9 || s[1].Prefix != "store/"+first ||
+		s[0].LastBlock != 0 || s[1].LastBlock != groupSize+7 {
 		t.Errorf("a healthy store: %+v", got)
 	}
 	if got := ListStates(t.Context(), store+"/unmounted", "store", ours); got.Error == "" {
 		t.Errorf("a missing store: %+v", got)
+	}
+	if got := ListStates(t.Context(), Dir(t.TempDir()), "store", ours); !strings.Contains(got.Error, "no state") {
+		t.Errorf("an empty mount point: %+v", got)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		stuck := stuckPrefix{store, first, make(chan struct{})}

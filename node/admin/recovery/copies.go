@@ -17,18 +17,31 @@ import (
 type Backups struct {
 	// States contains the highest state of each prefix of the chain.
 	States []SavedState `json:"states,omitempty"`
-	// Error is the reason why the store could not be checked completely, if any.
+	// Error is the reason why the store could not be checked completely, if any. A store without a state of the chain
+	// counts as unchecked, because an unmounted volume looks the same.
 	Error string `json:"error,omitempty"`
 }
 
 // SavedState is a state in the backup store, as its name describes it.
 type SavedState struct {
-	// Location is the path or URL to pass to `restore --from`.
+	// Location is the path or URL of the state.
 	Location string `json:"location"`
+	// Prefix is the path or URL to pass to `restore --from`. Naming the state itself would count as the operator's
+	// choice, and skip the checks for missing blocks (PROTOCOL F7).
+	Prefix string `json:"prefix"`
+	// LastBlock is the highest block in the prefix. Blocks above the state cannot be restored.
+	LastBlock block.Height `json:"last_block"`
 	// Formed is the term in which the state's cluster was formed, see [FormedIn].
 	Formed core.Term    `json:"founded_term"`
 	Height block.Height `json:"height"`
 	Time   time.Time    `json:"time"`
+}
+
+// UnrestorableText describes the blocks above the state, in one line.
+func (s SavedState) UnrestorableText() string {
+	return fmt.Sprintf("The backup store has blocks up to %d, but those above its state of block %d cannot be "+
+		"restored. To keep a record of the affected transactions, export them with `backup blocks --from %s`.\n",
+		s.LastBlock, s.Height, s.Prefix)
 }
 
 // ahead returns the best state that may contain a block which a recovery from the given disk would lose, or nil.
@@ -54,6 +67,14 @@ func (b Backups) ahead(disk *NodeStatus, others []*NodeStatus) *SavedState {
 	}))
 }
 
+// unrestorable returns the states whose prefix also has blocks above both that state and the given height. It ignores
+// the clusters before the one that was formed in the term served.
+func (b Backups) unrestorable(served core.Term, height block.Height) []SavedState {
+	return slices.DeleteFunc(slices.Clone(b.States), func(s SavedState) bool {
+		return s.Formed < served || s.LastBlock <= s.Height || s.Formed == served && s.LastBlock <= height
+	})
+}
+
 // refuseOlderThanBackup returns ErrRefused if the backup store may have blocks that this node's chain lacks.
 func refuseOlderThanBackup(own *NodeStatus, others []*NodeStatus, o *Options) error {
 	state := o.Backups.ahead(own, others)
@@ -66,7 +87,7 @@ func refuseOlderThanBackup(own *NodeStatus, others []*NodeStatus, o *Options) er
 	}
 	return fmt.Errorf("%w: the backup store has the state of block %d%s, and this node's final blocks end at %d: "+
 		"continue from the backup with `restore --from %s` (see `recover show`), or use `--force stale` to give up "+
-		"the transactions that only the backup has", ErrRefused, state.Height, whose, own.Final.Height, state.Location)
+		"the transactions that only the backup has", ErrRefused, state.Height, whose, own.Final.Height, state.Prefix)
 }
 
 // BestCopy is the copy of the chain from which a recovery should continue.
@@ -78,6 +99,8 @@ type BestCopy struct {
 	// AddDisk is set if that disk also has blocks above State. They survive if they link to the state, and the data
 	// directory is a source of the restore.
 	AddDisk bool `json:"add_disk,omitempty"`
+	// Unrestorable are the prefixes with blocks that neither that disk nor a saved state covers.
+	Unrestorable []SavedState `json:"unrestorable,omitempty"`
 }
 
 // Rank sets Backups and Best. Best stays nil if there is no copy, or if a recovery is not the next step because a
@@ -103,5 +126,8 @@ func (o *Overview) Rank(backups Backups) {
 		o.Best = &BestCopy{Node: disk.ID, State: state, AddDisk: addDisk}
 	case state != nil:
 		o.Best = &BestCopy{State: state}
+	default:
+		return
 	}
+	o.Best.Unrestorable = backups.unrestorable(disk.Served, tip)
 }

@@ -135,6 +135,7 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 		return nil, err
 	}
 	f := &Formation{First: own.Node, LostFrom: lostFrom(own, earlier)}
+	f.Unrestorable = o.Backups.unrestorable(own.Served, own.Position.Tip.Height)
 	f.complete(own, a.cfg.admit(f, lists, others))
 	return f, a.form(f)
 }

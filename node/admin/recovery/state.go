@@ -76,6 +76,8 @@ type Formation struct {
 	Tip Ref `json:"tip"`
 	// LostFrom is the lowest height at which an acknowledged block may be lost.
 	LostFrom block.Height `json:"possibly_lost_from"`
+	// Unrestorable are the prefixes of the backup store that had blocks above Tip, but no state that covers them.
+	Unrestorable []SavedState `json:"unrestorable,omitempty"`
 	// Addresses are the peer addresses that First and Invited knew. The new cluster watches them.
 	Addresses []string `json:"addresses"`
 }
@@ -148,7 +150,10 @@ func (f *Formation) String() string {
 		fmt.Fprintf(&b, "Kept: blocks %d to %d, which are on a disk and not known to be final.\n", f.Final.Height+1,
 			f.Tip.Height)
 	}
-	fmt.Fprintf(&b, "Possibly lost: blocks from height %d on that only the lost disks had.\n", f.LostFrom)
+	fmt.Fprintf(&b, "Possibly lost: blocks from height %d on.\n", f.LostFrom)
+	for _, s := range f.Unrestorable {
+		b.WriteString(s.UnrestorableText())
+	}
 	return b.String() + "Possibly lost: revocations of node keys that only the lost disks had.\n"
 }
 
