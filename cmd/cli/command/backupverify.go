@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
 	"path/filepath"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -25,6 +27,11 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 			"names that file.\n\n" + storeHelp,
 		Example: "  baton backup verify --from /mnt/backup/mychain --key backup.key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !signal.Ignored(syscall.SIGHUP) { // a closed terminal must not leave the processor key behind
+				ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP)
+				defer stop()
+				cmd.SetContext(ctx)
+			}
 			return f.read(cmd, func() error {
 				v, err := f.verify(cmd.Context())
 				if err != nil {
