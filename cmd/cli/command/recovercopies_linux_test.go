@@ -1,12 +1,17 @@
 package command
 
 import (
+	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/node/chain"
 )
 
 // A copy of the data directory stands for a machine that was down while the chain and its backups advanced.
@@ -87,5 +92,73 @@ func TestRecoveryReportsBlocksAboveTheSavedState(t *testing.T) {
 	s.put(prefix+"/blocks/000000000000/000000000002-000000000040-20260101T000000.000Z-node2", []byte("blocks"))
 	for _, command := range []string{"recover show", "recover start --chain-id mine"} {
 		clitest.MustHave(t, s.good(s.on(0, command)...), "blocks up to 40", "cannot be restored")
+	}
+}
+
+// The backup knows that the processor key was replaced, so a higher state that the old key signed must not replace it.
+func TestRestoreRefusesALaterStateOfAReplacedKey(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 1)
+	s.start()
+	s.pay()
+	s.stop()
+	fork := *s
+	fork.dir = filepath.Join(t.TempDir(), "fork")
+	s.must(exec.CommandContext(t.Context(), "cp", "-a", s.dir, fork.dir).Run())
+	s.start()
+	until(t, s.on(0, "key rotate-processor"), "exit 0")
+	s.pay()
+	s.backUp(0)
+	s.stop()
+	fork.start()
+	for range 6 {
+		fork.pay()
+	}
+	state := filepath.Join(t.TempDir(), "state")
+	s.good(fork.on(0, "block export --state --out "+state)...)
+	fork.stop()
+
+	next, restore := s.successor(1)
+	s.good(restore...)
+	clitest.MustHave(t, s.fails(append(next.recoverCommand(0), "--from", state)...), "block 7 is not signed")
+}
+
+// hangupApp sends SIGHUP to the process from its Genesis function, which `backup verify` calls to install the state.
+type hangupApp struct{ chain.App }
+
+func (a hangupApp) Genesis(ctx *chain.Context, g *chain.Genesis) error {
+	delivered := make(chan os.Signal, 1)
+	signal.Notify(delivered, syscall.SIGHUP)
+	defer signal.Stop(delivered)
+	if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
+		return err
+	}
+	<-delivered
+	time.Sleep(200 * time.Millisecond) // the command handles the signal in another goroutine
+	return a.App.Genesis(ctx, g)
+}
+
+// SIGHUP cancels `backup verify`, so that the command can delete its temporary files.
+func TestBackupVerifyStopsOnHangup(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	if signal.Ignored(syscall.SIGHUP) {
+		t.Skip("the test runs under nohup")
+	}
+	s := newSiteOf(t, newLogbook(false), 1)
+	s.start("--no-supervise")
+	s.pay()
+	s.backUp(0)
+	s.stop()
+	s.good(s.verify()...)
+	s.program = New("baton", allModules, hangupApp{newLogbook(false).Apps[0]})
+	tmp := t.TempDir()
+	t.Setenv("TMPDIR", tmp)
+	s.fails(s.verify()...)
+	if left, err := os.ReadDir(tmp); err != nil || len(left) > 0 {
+		t.Errorf("the temporary directory contains %v: %v", left, err)
 	}
 }

@@ -257,7 +257,9 @@ func TestBlockZeroSectionAfterChangedGenesis(t *testing.T) {
 	if out := s.good(check...); strings.Contains(out, "state_root") || !strings.Contains(out, "cannot confirm") {
 		t.Errorf("on a running node: %s", out)
 	}
-	s.stop()
+	_, log := s.nodes[0].wait(t)
+	s.nodes = nil
+	clitest.MustHave(t, log, "no valid block0 section", record.StateRoot.String())
 	clitest.MustHave(t, s.good(check...), want)
 
 	record.StateRoot[0]++

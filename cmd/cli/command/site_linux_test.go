@@ -185,6 +185,7 @@ func TestRecoverThreeOfFive(t *testing.T) {
 	s.stop()
 
 	const recoverStart = "recover start --chain-id mine --lost node3,node4,node5"
+	s.set(1, "backup.to", "", "backup.recipient", "") // an empty store would add a warning to the refusal
 	clitest.MustHave(t, refused(t, s.on(1, recoverStart)...), "no answer from node1")
 	s.startNode(0)
 	until(t, s.on(1, recoverStart), `"node1" at `+s.hosts[0], "has a better chain", "exit 1")
