@@ -90,7 +90,7 @@ func (f fixture) finish(wantState, wantBalance string) {
 }
 
 func TestCrashBeforeSending(t *testing.T) {
-	withOrder(t, "5", func(_ *testing.T, f fixture) {
+	withOrder(t, "5", func(f fixture) {
 		f.crashAfterStoring(nil)
 		f.finish("paid", "5")
 	})
