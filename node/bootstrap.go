@@ -108,8 +108,9 @@ func (n *Node) checkFirstState() error {
 			chain.ErrNoCode, st.ChainVersion(), strings.Join(n.ex.CodeVersions(), ", "))
 	}
 	return fmt.Errorf(`%w: the application's Genesis function no longer produces the state that the "block0" section `+
-		"records: if the chain has never started, stop the nodes, delete that section from every copy of the genesis "+
-		"file, delete the data directories, start the nodes, and run `bootstrap`", chain.ErrBadGenesis)
+		"records; only if `status` reaches every node and all are at height 0: stop the nodes, delete that section "+
+		"from every copy of the genesis file, move the data directories aside, start the nodes, and run `bootstrap`",
+		chain.ErrBadGenesis)
 }
 
 // Bootstrap implements server.Operator. The proposer stores the permission, and other nodes pass the request on to it.

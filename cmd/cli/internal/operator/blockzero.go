@@ -33,7 +33,14 @@ func (b *Binary) checkBlockZero(ctx context.Context, files *config.Node) (_ bloc
 			return block.Hash{}, nil, fmt.Errorf(`its "block0" section contradicts block 0 in %s: set "block0": %v`,
 				paths.DataDir, chain.BlockZeroRecord{Source: source, StateRoot: stored.zero.Header.StateRoot})
 		}
+		if stored.running && stored.height > 0 && stored.genesis != zero.Hash() {
+			return zero.Hash(), []string{paths.Genesis + " does not describe block 0 of the running node, which " +
+				"would not start again with this file"}, nil
+		}
 		return zero.Hash(), b.checkGenesisFunction(files), nil
+	}
+	if err != nil && !stored.running && !errors.Is(err, chain.ErrNoCode) {
+		return block.Hash{}, nil, err // the node would fail in the same way
 	}
 	edited := paths.Genesis + " was written or edited by hand"
 	// The Genesis function may have changed, so its result counts only if the node's own block 0 confirms it.
