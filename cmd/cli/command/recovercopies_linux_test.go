@@ -95,34 +95,49 @@ func TestRecoveryReportsBlocksAboveTheSavedState(t *testing.T) {
 	}
 }
 
-// The backup knows that the processor key was replaced, so a higher state that the old key signed must not replace it.
-func TestRestoreRefusesALaterStateOfAReplacedKey(t *testing.T) {
+// A higher state must not replace the backup if their key rotations show that it is on a fork.
+func TestRestoreRefusesALaterStateOfAFork(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	s := newSite(t, 1)
-	s.start()
-	s.pay()
-	s.stop()
-	fork := *s
-	fork.dir = filepath.Join(t.TempDir(), "fork")
-	s.must(exec.CommandContext(t.Context(), "cp", "-a", s.dir, fork.dir).Run())
-	s.start()
-	until(t, s.on(0, "key rotate-processor"), "exit 0")
-	s.pay()
-	s.backUp(0)
-	s.stop()
-	fork.start()
-	for range 6 {
-		fork.pay()
-	}
-	state := filepath.Join(t.TempDir(), "state")
-	s.good(fork.on(0, "block export --state --out "+state)...)
-	fork.stop()
+	for name, c := range map[string]struct {
+		forkRotates bool
+		want        string
+	}{
+		"the backup has replaced the fork's key":        {false, "block 7 is not signed"},
+		"the fork has rotated below the backup's state": {true, "is on a fork"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t, 1)
+			s.start()
+			s.pay()
+			s.stop()
+			fork := *s
+			fork.dir = filepath.Join(t.TempDir(), "fork")
+			s.must(exec.CommandContext(t.Context(), "cp", "-a", s.dir, fork.dir).Run())
+			s.start()
+			if !c.forkRotates {
+				until(t, s.on(0, "key rotate-processor"), "exit 0")
+			}
+			s.pay()
+			s.backUp(0)
+			s.stop()
+			fork.start()
+			if c.forkRotates {
+				until(t, fork.on(0, "key rotate-processor"), "exit 0")
+			}
+			for range 6 {
+				fork.pay()
+			}
+			state := filepath.Join(t.TempDir(), "state")
+			s.good(fork.on(0, "block export --state --out "+state)...)
+			fork.stop()
 
-	next, restore := s.successor(1)
-	s.good(restore...)
-	clitest.MustHave(t, s.fails(append(next.recoverCommand(0), "--from", state)...), "block 7 is not signed")
+			next, restore := s.successor(1)
+			s.good(restore...)
+			clitest.MustHave(t, s.fails(append(next.recoverCommand(0), "--from", state)...), c.want)
+		})
+	}
 }
 
 // hangupApp sends SIGHUP to the process from its Genesis function, which `backup verify` calls to install the state.

@@ -77,7 +77,7 @@ func (im *Importer) RefuseLost(height block.Height, term uint64) {
 }
 
 // SkipAhead lets the state of an archive replace a shorter chain in the store, instead of failing with [ErrGap]. No
-// hashes link the two, but the state's block must be signed by a key that the shorter chain's rotations allow.
+// hashes link the two, but the state's key rotations must continue those of the shorter chain.
 func (im *Importer) SkipAhead() { im.skipAhead = true }
 
 func (im *Importer) begin(ctx context.Context) error {
@@ -265,6 +265,10 @@ func (im *Importer) install(j *blockstore.SnapshotInstall) (err error) {
 	if err := im.checkSignature(Entry{Block: j.Final.Block, Signature: j.Final.Signature}); err != nil {
 		return err
 	}
+	if im.st.Height() > 0 && !continues(im.signers, im.st) {
+		return fmt.Errorf("%w: the key rotations in the state of block %d show that it is on a fork, which does not "+
+			"contain block %d of this directory", ErrRefused, j.Final.Block.Header.Height, im.st.Height())
+	}
 	if err := im.store.Write(blockstore.Batch{Install: j}); err != nil {
 		return err
 	}
@@ -276,6 +280,14 @@ func (im *Importer) install(j *blockstore.SnapshotInstall) (err error) {
 		return fmt.Errorf("the state of block %d was not stored", h)
 	}
 	return im.load(cp)
+}
+
+// continues reports whether a chain with these signers can contain st: up to the height of st, both must have exactly
+// the same key rotations.
+func continues(signers block.Signers, st *chain.State) bool {
+	later := func(r block.Rotation) bool { return r.From > st.Height() }
+	return slices.EqualFunc(slices.DeleteFunc(slices.Clone(signers.Rotations), later), st.Signers().Rotations,
+		func(a, b block.Rotation) bool { return a.Acceptance == b.Acceptance })
 }
 
 // readState reads the nodes of the state.
