@@ -93,10 +93,10 @@ func NewCluster(tb testing.TB, nodes int, app chain.App, o Options) *Cluster {
 		o.Start = time.Now()
 	}
 	genesis := o.genesis(tb, app)
-	if err := genesis.RecordBlockZero(app); err != nil {
+	c.configure(genesis, o.Node)
+	if err := genesis.RecordBlockZero(c.cfgs[0].Apps...); err != nil { // o.Node may have replaced the App
 		tb.Fatal(err)
 	}
-	c.configure(genesis, o.Node)
 	tb.Cleanup(func() {
 		c.checkAtEnd()
 		for i := range c.nodes {
