@@ -62,7 +62,7 @@ func decodeBackupKey(data []byte) (key BackupKey, err error) {
 		key.Identity, _ = identities[0].(*age.X25519Identity)
 	}
 	if key.Identity == nil {
-		return key, errors.New("not a file of `key backup`: it contains no valid line AGE-SECRET-KEY-...")
+		return key, errors.New("not a file of `key backup`: it contains no valid AGE-SECRET-KEY line")
 	}
 	// The hash must come from the operator. Anyone who can write to the backup store could forge the one in there.
 	_, rest, _ := strings.Cut(string(data), genesisComment)

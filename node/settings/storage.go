@@ -51,7 +51,8 @@ type Retention struct {
 	// Receipts is how long the transactions of a removed block can still be looked up, at least "24h". "0s" or "off"
 	// keeps all. A transaction that is submitted again after that is answered receipt_gone. Pruning receipts
 	// requires order IDs in the application, so that it can reject duplicate payments. Without them, even a single
-	// process gets outcomes that stay unknown for good, because its next call reuses the nonce of a call that timed out.
+	// process gets outcomes that stay unknown for good, because its next call reuses the nonce of a call that timed
+	// out.
 	Receipts Duration `json:"receipts"`
 }
 

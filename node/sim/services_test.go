@@ -197,7 +197,7 @@ func (r *senderRun) RoundTrip(req *http.Request) (*http.Response, error) {
 	switch {
 	case r.dropNext.Swap(false):
 	case r.faultStrikes():
-		r.c.after(r.upTo(3*time.Second), func() {
+		r.c.after(r.upTo(3*time.Second), func() { //nolint:contextcheck // a late request outlives its caller
 			ctx, cancel := context.WithTimeout(r.ctx, 5*time.Second)
 			defer cancel()
 			if resp, err := deliver(ctx); err == nil {
@@ -208,7 +208,8 @@ func (r *senderRun) RoundTrip(req *http.Request) (*http.Response, error) {
 	case r.faultStrikes():
 		if resp, err := deliver(req.Context()); err == nil {
 			_ = resp.Body.Close()
-			r.hideReceipts() // before the client asks again
+			// Hide the receipt before the client asks again.
+			r.hideReceipts() //nolint:contextcheck // not part of the request
 		}
 	default:
 		return deliver(req.Context())

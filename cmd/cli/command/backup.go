@@ -114,7 +114,8 @@ func newBackupCmd(p *Program) *cobra.Command {
 		},
 	}
 	node.add(cmd, p)
-	cmd.Flags().BoolVar(&job.Scheduled, "scheduled", false, "save a state only if one is due and this node is caught up")
+	cmd.Flags().BoolVar(&job.Scheduled, "scheduled", false,
+		"save a state only if one is due and this node is caught up")
 	cmd.Flags().DurationVar(&job.Interval, "interval", backup.Interval, "for tests with a faster timer")
 	cobra.CheckErr(cmd.Flags().MarkHidden("interval"))
 	cmd.Flags().BoolVar(&job.Recheck, "recheck", false, "look for all blocks in backup.to, and save the missing ones")

@@ -41,7 +41,7 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 					return fmt.Errorf("%s can be restored, and has %v; but see above: delete each file that is "+
 						"damaged, and run `%s backup --recheck` on every node", v.Location, v.Backup, p.Program)
 				}
-				return output.Result(cmd, f.asJSON, v, "%s", v.text(v.Backup.String()))
+				return output.Result(cmd, f.asJSON, v, "%s", v.text(v.String()))
 			})
 		},
 	}

@@ -186,10 +186,11 @@ func (p *Program) bestCopyText(o *recovery.Overview, chainID string) string {
 	if best == nil {
 		return ""
 	}
-	var text string
+	var notes strings.Builder
 	for _, s := range best.Unrestorable {
-		text += "\n" + s.UnrestorableText()
+		notes.WriteString("\n" + s.UnrestorableText())
 	}
+	text := notes.String()
 	if best.State != nil {
 		text += fmt.Sprintf("\nThe best copy is the backup of block %d. If no better disk can be brought back, stop "+
 			"all old nodes,\nand follow BACKUP.md with:\n  %s restore --from %s --key FILE --hosts HOSTS --out DIR\n",

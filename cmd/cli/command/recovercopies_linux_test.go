@@ -151,7 +151,7 @@ func (a hangupApp) Genesis(ctx *chain.Context, g *chain.Genesis) error {
 		return err
 	}
 	<-delivered
-	time.Sleep(200 * time.Millisecond) // the command handles the signal in another goroutine
+	time.Sleep(time.Second) //nolint:forbidigo // an App cannot observe the command, which handles the signal in another goroutine
 	return a.App.Genesis(ctx, g)
 }
 

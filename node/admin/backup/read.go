@@ -32,7 +32,7 @@ func openFile(ctx context.Context, store Store, name string) (*storedFile, error
 
 func (f *storedFile) Read(p []byte) (int, error) {
 	n, err := f.ReadCloser.Read(p)
-	if err != nil && err != io.EOF { //nolint:errorlint // a wrapped io.EOF is an error
+	if err != nil && err != io.EOF { // a wrapped io.EOF is an error
 		f.failure.CompareAndSwap(nil, &err)
 	}
 	return n, err

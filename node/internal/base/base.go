@@ -145,7 +145,8 @@ func (b *Base) warnOfMissingRecord() {
 	}
 	advice := "add the one that `config check` prints on a node that has blocks"
 	if zero, _ := b.Store.GenesisFrom(source); zero != nil && b.Store.Committed().Height > 0 {
-		advice = fmt.Sprintf(`set "block0": %v`, chain.BlockZeroRecord{Source: source, StateRoot: zero.Header.StateRoot})
+		advice = fmt.Sprintf(`set "block0": %v`,
+			chain.BlockZeroRecord{Source: source, StateRoot: zero.Header.StateRoot})
 	}
 	b.cfg.Logger.Warn().Msg("the genesis file has no valid block0 section, so an empty node cannot join after the " +
 		"application's Genesis function has changed: in every copy, " + advice)

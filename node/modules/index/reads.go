@@ -98,7 +98,8 @@ func (x *Index) AccountHistory(ctx context.Context, account block.Key, q api.His
 		q.Limit + 1,
 	}
 	err = x.read(ctx, local, func(tx *sql.Tx, p *position) error {
-		if err := cmp.Or(checkPosition(ctx, tx, p, after, local), checkPosition(ctx, tx, p, before, local)); err != nil {
+		if err := cmp.Or(checkPosition(ctx, tx, p, after, local),
+			checkPosition(ctx, tx, p, before, local)); err != nil {
 			return err
 		}
 		page = api.AccountHistory{Transactions: []api.HistoryTx{}, First: p.first, Height: p.height()}

@@ -41,5 +41,5 @@ func (d Dir) Import(ctx context.Context, read func(*archive.Importer) error) (s 
 		}
 		return s, err
 	}
-	return im.Finish() //nolint:contextcheck // its writes are not interrupted
+	return im.Finish()
 }

@@ -174,8 +174,8 @@ func (d *Diagnosis) checkBackups(ctx context.Context, n *operator.Node) {
 func (d *Diagnosis) addRecipient(id string, c *api.Checkup, local *config.Config) {
 	if want := api.BackupKeyID(local.Backup.Recipient); c.BackupKey != want {
 		d.add(api.LevelWarning, id+" backup", "backup.recipient differs from the config file of %s (key %s, here %s): "+
-			"set the same recipient on all nodes, and run `baton reload` on each", local.ID, cmp.Or(c.BackupKey, "none"),
-			cmp.Or(want, "none"))
+			"set the same recipient on all nodes, and run `baton reload` on each", local.ID,
+			cmp.Or(c.BackupKey, "none"), cmp.Or(want, "none"))
 	}
 }
 
