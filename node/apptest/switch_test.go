@@ -1,6 +1,7 @@
 package apptest
 
 import (
+	"crypto/ed25519"
 	"fmt"
 	"slices"
 	"strings"
@@ -37,13 +38,22 @@ func (c *Cluster) watch(payer string, nodes ...int) *watchedClient {
 		c.t.Fatal(err)
 	}
 	w := &watchedClient{}
-	sender := all.NewSender(Key(payer))
+	// A Sender would read the nonce before each payment, and that read would already lead it to another node.
+	account, err := all.Account(c.t.Context(), Key(payer).Public().(ed25519.PublicKey))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	nonce := account.Nonce
 	var running sync.WaitGroup
 	c.t.Cleanup(running.Wait)
 	running.Go(func() {
 		for ctx := c.t.Context(); ctx.Err() == nil; <-time.After(5 * time.Millisecond) {
 			began := time.Now()
-			if _, err := sender.Send(ctx, []byte(`{"type":"pay","amount":"1"}`)); err != nil && ctx.Err() == nil {
+			tx, err := client.Build(client.Chain{ID: chainID}, Key(payer), nonce, 0, []byte(`{"type":"pay","amount":"1"}`))
+			if err == nil {
+				_, err = all.Submit(ctx, tx)
+			}
+			if nonce++; err != nil && ctx.Err() == nil {
 				c.t.Errorf("%s: %v", payer, err)
 			}
 			w.mu.Lock()
