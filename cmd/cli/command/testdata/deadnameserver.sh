@@ -26,7 +26,7 @@ for i in 1 2 3; do
 		"$B" run --config "$D/c/node$i/config.json" >"$D/log$i" 2>&1 &
 done
 trap 'cat "$D"/log? >&2' ERR
-timeout 60 sh -c 'until "$B" status --api http://10.66.0.1:7002 2>&1 | grep "does not resolve"; do sleep 0.5; done'
+timeout 60 sh -c 'until "$B" status --api http://10.66.0.1:7002 2>&1 | grep "node2 .* does not resolve"; do sleep 0.5; done'
 
 serve 10.66.0.53 dead &
 until ss -lnu | grep -q 10.66.0.53:53; do sleep 0.1; done
