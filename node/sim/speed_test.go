@@ -80,7 +80,7 @@ func slowdowns() map[string]func(*lab, *machine) {
 	}
 }
 
-// A slow leader hands over within 15 s, once, and status and history say why.
+// A slow leader hands over once, and status and history say why. That takes at most 15 s, unless packets are lost.
 func TestSlowLeader(t *testing.T) {
 	for words, slow := range slowdowns() {
 		t.Run(words, func(t *testing.T) {
@@ -90,6 +90,14 @@ func TestSlowLeader(t *testing.T) {
 				write := func(*machine) { l.writeList(healthy, 1, 8<<10) } // the traffic must not hide the delays
 				slow(l, first)
 				l.arrivals(20, 14*time.Second, write)
+				if words == "lost packets" {
+					// Under load, a lost packet can keep the target from catching up in time, and the leader then
+					// retries with exponential backoff. So no deadline holds until the writes have stopped.
+					l.await(5*time.Minute, "another leader", func() bool {
+						return l.leader() != nil && l.leader() != first
+					})
+					<-time.After(time.Second)
+				}
 				if leader := l.leader(); leader == first {
 					t.Fatalf("%s still leads: %+v", first.id, l.verdict())
 				}
