@@ -85,7 +85,13 @@ func TestBalancers(t *testing.T) {
 			replicas := []*running{w.start(w.config("replica1")), w.start(w.config("replica2"))}
 			w.ready(replicas...)
 			addrs := [2]string{replicas[0].APIAddr(), replicas[1].APIAddr()}
-			url := balance(t, test.file, addrs, w.host, test.fill, test.command...)
+			// When the health check fails, HAProxy closes every request that is assigned to the replica, including a
+			// read that it was about to retry elsewhere. TestHAProxyEndsRequestsOfASilentReplica covers that option.
+			// Without it, the retries alone must save every read.
+			fill := func(text, dir string) string {
+				return test.fill(strings.Replace(text, " on-marked-down shutdown-sessions", "", 1), dir)
+			}
+			url := balance(t, test.file, addrs, w.host, fill, test.command...)
 			w.until("the balancer serves", func() bool { return serves(url) })
 			w.load(url, replicas[0].Kill)
 		})
