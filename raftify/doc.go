@@ -70,8 +70,10 @@
 // warning. Its register is empty. Its tokens begin at the time of the clock. They are above those of the old cluster if
 // the clocks were right at each start, and the old cluster had fewer than ten elections a second on average.
 //
-// A return to the old directories, whose disks were only not mounted, works in the same way: an instance campaigns with
-// a term that is at least the time of its start. So restart all instances for it. The register has its old value then.
+// The same happens if the instances start without their volumes. To return to the old directories, stop all instances
+// before you start the first one with its disk. An instance reads the clock once, at startup, and campaigns with a term
+// of at least that time. If you repair the mounts one at a time, the temporary cluster can issue higher tokens in the
+// meantime, and tokens then go back. After the return, the register has its old value.
 //
 // Tokens do go back in a new cluster if a clock was far ahead at any start of the old one. Then stop all instances,
 // wait for their last requests, and reset the receivers' tokens.
