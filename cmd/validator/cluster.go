@@ -53,9 +53,13 @@ func (c *cluster) decide(ctx context.Context, v *validator, key signstate.Key, w
 	error,
 ) {
 	c.letLeaderBegin(ctx, v.ID, want.HRS)
-	state, err := c.update(ctx, signstate.SignRequest(v.ID, key, signstate.MachineOf(string(c.node.ID())), want))
+	self, now := signstate.MachineOf(string(c.node.ID())), time.Now().UnixNano()
+	state, err := c.update(ctx, signstate.SignRequest(v.ID, key, self, want, now))
 	if chain, ok := signstate.Find(state, v.ID); ok { // a refusal has a decided state too
 		v.memory.Add(chain)
+		if request := signstate.WitnessRequest(chain, self, want.Height, now); request != nil {
+			_, _ = c.update(ctx, request) // the decision stands either way, and the next vote tries again
+		}
 	}
 	if err != nil {
 		return signstate.Entry{}, err

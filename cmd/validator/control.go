@@ -48,8 +48,8 @@ type (
 	}
 )
 
-// errNoMajority is returned when a command has waited in vain for the other machines.
-var errNoMajority = errors.New("less than a majority of the machines answers")
+// errNoQuorum is returned when a command times out waiting for the other machines.
+var errNoQuorum = errors.New("the cluster has no quorum")
 
 // control answers the commands of this machine's operator, on a socket in the data directory.
 type control struct {
@@ -78,9 +78,9 @@ func (c *control) register(ctx context.Context, request []byte) (registerAnswer,
 	switch {
 	case err != nil && ctx.Err() != nil && len(request) > 0:
 		return registerAnswer{}, fmt.Errorf("%w, and the command may still take effect: no other signer may start "+
-			"before an export has succeeded", errNoMajority)
+			"before an export has succeeded", errNoQuorum)
 	case err != nil && ctx.Err() != nil:
-		return registerAnswer{}, fmt.Errorf("%w. Nothing was changed: see `baton-validator status`", errNoMajority)
+		return registerAnswer{}, fmt.Errorf("%w. Nothing was changed: see `baton-validator status`", errNoQuorum)
 	case err != nil:
 		return registerAnswer{}, err
 	}
@@ -105,11 +105,17 @@ func (c *control) transfer(ctx context.Context, r transferRequest) (string, erro
 }
 
 // member removes a machine from the cluster, or lets a removed one join again. Only the leader can do that.
+//
+// A machine without a state belongs to no cluster yet, so only its config changes. That lets the remaining machines
+// form a new cluster without one that is gone for good.
 func (c *control) member(ctx context.Context, r memberRequest) (memberAnswer, error) {
 	node, id := c.cluster.node, core.NodeID(r.ID)
+	if s := node.Status(); s.Cfg.Version.Ver == 0 && s.Leader == "" {
+		return memberAnswer{}, nil
+	}
 	leader, err := node.WaitLeader(ctx)
 	if err != nil {
-		return memberAnswer{}, fmt.Errorf("%w. Nothing was changed", errNoMajority)
+		return memberAnswer{}, fmt.Errorf("%w, so nothing was changed: %s", errNoQuorum, whyNoLeader(node))
 	}
 	members := node.Status().Cfg
 	_, member := members.Member(id)

@@ -183,9 +183,11 @@ func forgetCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "forget --chain-id ID",
 		Short: "remove an exported chain from the cluster's state",
-		Long: fmt.Sprintf("Export the chain first. Its last signed HRS is lost, so a later import can open heights\n"+
-			"that were signed: that is for a testnet that begins again under the same id. The command also makes\n"+
-			"room: the cluster has %d chains at most, including the exported ones.", signstate.MaxChains),
+		Long: fmt.Sprintf("Use this for a chain that has ended, or for a testnet that restarts under the same id.\n"+
+			"Export the chain first. The cluster has room for %d chains, including the exported ones.\n\n"+
+			"The last signed height/round/step is lost, so a later import can sign those heights again. Anyone\n"+
+			"who holds an earlier vote can then prove a double sign. Never use this command to revive a\n"+
+			"validator that has signed above the height of a live chain.", signstate.MaxChains),
 		Args: cobra.NoArgs,
 		RunE: withConfig(func(cmd *cobra.Command, cfg *config) error {
 			answer, err := askRegister(cmd.Context(), cfg, nil)
@@ -199,7 +201,13 @@ func forgetCommand() *cobra.Command {
 			if _, err := askRegister(cmd.Context(), cfg, signstate.ForgetRequest(answer.State, id)); err != nil {
 				return err
 			}
-			return report(cmd, "%s is forgotten; it was at height/round/step %v", id, chain.Newest())
+			signed := signstate.Later(chain.LastSigned(), chain.Foreign)
+			if signed == (signstate.HRS{}) {
+				return report(cmd, "%s is forgotten; this cluster had signed nothing on it", id)
+			}
+			return report(cmd, "%s is forgotten; the last signed height/round/step was %v\nwarning: someone may hold "+
+				"those votes. Signing at or below height %d under this chain id again can get the validator slashed",
+				id, signed, signed.Height)
 		}),
 	}
 	cmd.Flags().StringVar(&id, "chain-id", "", "the chain")

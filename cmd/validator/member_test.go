@@ -8,8 +8,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cometbft/cometbft/crypto/ed25519"
+	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 )
 
 // installed returns the machine whose files init or member add has written, with a node of its own.
@@ -48,8 +50,9 @@ func onEach(hosts []*host, done func(statusAnswer) bool, args ...string) {
 	})
 }
 
-// TestReplaceMachines replaces a dead machine by one with another id, and that one by a machine with the first id.
-func TestReplaceMachines(t *testing.T) {
+// initMachines writes the files of the machines a, b and c to the directory m in dir. All of them listen on port.
+func initMachines(t *testing.T) (key ed25519.PrivKey, dir, port string) {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -58,14 +61,86 @@ func TestReplaceMachines(t *testing.T) {
 	} else {
 		must(t, l.Close())
 	}
-	t.Parallel()
-	key, dir := ed25519.GenPrivKey(), t.TempDir()
-	_, port, _ := net.SplitHostPort(freeAddress(t))
+	key, dir = ed25519.GenPrivKey(), t.TempDir()
+	_, port, _ = net.SplitHostPort(freeAddress(t))
 	write(t, filepath.Join(dir, "key.json"), keyJSON(t, key, key.PubKey()))
 	(&host{t: t}).prints("machine c", "init", "--hosts", "127.38.0.1,127.38.0.2,127.38.0.3", "--port", port,
 		"--chain-id", chain, "--key", filepath.Join(dir, "key.json"), "--out", filepath.Join(dir, "m"))
+	return key, dir, port
+}
+
+// TestMachineGoneAndDiskLost follows the guide's chapter: c is gone for good, and then b loses its disk.
+func TestMachineGoneAndDiskLost(t *testing.T) {
+	t.Parallel()
+	key, dir, _ := initMachines(t)
+	a, _ := installed(t, filepath.Join(dir, "m/a"))
+	b, _ := installed(t, filepath.Join(dir, "m/b"))
+	c, _ := installed(t, filepath.Join(dir, "m/c"))
+	allVote(a, b, c)
+	a.prints("7/0/3", "import", "--force", "--state", a.state(key, chain, 7))
+
+	wipe := func(hosts ...*host) {
+		for _, h := range hosts {
+			h.stop()
+			must(t, os.RemoveAll(h.load().DataDir))
+		}
+		for _, h := range hosts {
+			h.start()
+		}
+	}
+	c.stop()
+	wipe(b)
+	a.reports(reasonNoLeader, verdictCritical, "2 of 3 machines respond (not c at 127.38.0.3")
+	b.reports(reasonNoLeader, verdictCritical, "This machine has no state yet")
+
+	wipe(a, b)
+	a.reports(reasonNoLeader, verdictCritical, "a new cluster needs all machines")
+	for _, h := range []*host{a, b} {
+		h.prints("has 2 machines now", "member", "remove", "c")
+	}
+	node := newFakeNode(t) // the old one's backlog still contains the connections of earlier runs
+	a.edit(func(c *config) { c.Chains[0].Node = node.address() })
+	a.start()
+	b.start()
+	allVote(a, b)
+	a.reports(reasonNotImported, verdictCritical, "not imported")
+	a.prints("20/0/3", "import", "--force", "--state", a.state(key, chain, 20))
+	node.answers(t, "", 21, 1)
+}
+
+// TestCompromisedNodeCannotRunAhead: the node of c climbs as fast as it can, while the chain stays at height 8.
+func TestCompromisedNodeCannotRunAhead(t *testing.T) {
+	t.Parallel()
+	key, dir, _ := initMachines(t)
+	(&host{t: t, dir: filepath.Join(dir, "m/a")}).edit(func(c *config) { c.Chains[0].MaxSilence = "1s" })
+	a, honest := installed(t, filepath.Join(dir, "m/a"))
+	b, _ := installed(t, filepath.Join(dir, "m/b"))
+	c, attacker := installed(t, filepath.Join(dir, "m/c"))
+	allVote(a, b, c)
+	imported := time.Now()
+	a.prints("7/0/3", "import", "--force", "--state", a.state(key, chain, 7))
+	attacker.answers(t, "", 100, 1)
+	signed := int64(100)
+	for range 50 {
+		if attacker.vote(t, chain, vote(cmtproto.PrevoteType, signed+100, block(1), time.Now().Unix())) == nil {
+			signed += 100
+		}
+	}
+	if limit := 7 + 100 + 5*int64(time.Since(imported).Seconds()+1); signed > limit {
+		t.Errorf("one node has reached height %d, and the limit is %d", signed, limit)
+	}
+	honest.answers(t, "already been signed", 8, 1)
+	a.reports(reasonSilent, verdictCritical, "someone may hold those votes")
+	a.fails("do not forget the chain or delete the state", "import", "--force", "--state", a.state(key, chain, 8))
+	honest.answers(t, "", signed+1, 1)
+}
+
+// TestReplaceMachines replaces a dead machine by one with another id, and that one by a machine with the first id.
+func TestReplaceMachines(t *testing.T) {
+	t.Parallel()
+	key, dir, port := initMachines(t)
 	a, nodeA := installed(t, filepath.Join(dir, "m/a"))
-	a.reports(reasonNoLeader, verdictCritical, "no machine leads")
+	a.reports(reasonNoLeader, verdictCritical, "a new cluster needs all machines")
 	b, _ := installed(t, filepath.Join(dir, "m/b"))
 	third, _ := installed(t, filepath.Join(dir, "m/c"))
 	stay := []*host{a, b}

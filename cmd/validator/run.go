@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -124,11 +125,31 @@ func noteMissingLeader(ctx context.Context, node *driver.Node, log zerolog.Logge
 	if _, err := node.WaitLeader(first); err == nil || ctx.Err() != nil {
 		return
 	}
+	log.Warn().Str("reason", whyNoLeader(node)).Msg("there is no leader yet, so nothing is signed")
+}
+
+// whyNoLeader explains to the operator why this machine knows no leader.
+func whyNoLeader(node *driver.Node) string {
+	const guide = `If a machine will not return, see "A machine is gone and another has lost its disk" in OPERATING.md`
+	members := node.Members()
 	var silent []string
-	for _, m := range node.Members() {
+	for _, m := range members {
 		if !m.Alive {
-			silent = append(silent, fmt.Sprintf("%s (%s)", m.ID, m.Addr))
+			silent = append(silent, fmt.Sprintf("%s at %s", m.ID, m.Addr))
 		}
 	}
-	log.Warn().Strs("silent", silent).Msg("no machine leads yet, so nothing is signed; waiting for other machines")
+	responding := fmt.Sprintf("%d of %d machines respond", len(members)-len(silent), len(members))
+	if len(silent) > 0 {
+		responding += " (not " + strings.Join(silent, ", ") + ")"
+	}
+	switch {
+	case node.Status().Cfg.Version.Ver == 0:
+		return responding + ". This machine has no state yet. It can join only a cluster that has a leader, and a " +
+			"new cluster needs all machines, each with an empty state. " + guide
+	case 2*len(silent) >= len(members):
+		return responding + ", which is not a majority. Check the machines and the network. " + guide
+	default:
+		return responding + ", but a machine that has lost its state cannot vote until there is a leader. If no " +
+			"state was lost, raftify.performance may be too low. " + guide
+	}
 }

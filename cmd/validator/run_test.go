@@ -266,9 +266,9 @@ func TestSeveralChains(t *testing.T) {
 	sentry.answers(t, "another message was signed", 8, 2)
 	sentry.answers(t, "", 8, 1)
 	h.prints("nothing was changed", imports(h.state(key, chain, 7))...)
-	node.answers(t, "far above the last signature", math.MaxInt64, 1)
-	node.answers(t, "far above the last signature", 500, 1)
-	sentry.answers(t, "far above the last signature", 500, 1) // it is no second machine
+	node.answers(t, "too far ahead", math.MaxInt64, 1)
+	node.answers(t, "too far ahead", 50_000, 1)
+	sentry.answers(t, "too far ahead", 50_000, 1) // it is no second machine
 	node.answers(t, "", 8, 1)
 	sentry.answers(t, "", 8, 1)
 	if out, _ := h.do("status"); !strings.Contains(out, "last signed height 8, round 0, 2 of 2 nodes connected") ||

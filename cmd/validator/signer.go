@@ -32,7 +32,7 @@ type signer struct {
 }
 
 // errNoDecision is returned when a request has waited in vain for the other machines.
-var errNoDecision = errors.New("no decision in time, because less than a majority of the machines has answered")
+var errNoDecision = errors.New("no decision in time, because the cluster has no quorum")
 
 // keyOf returns the beginning of the key's address.
 func keyOf(key crypto.PrivKey) signstate.Key { return signstate.Key(key.PubKey().Address()[:8]) }

@@ -32,7 +32,7 @@ func machines(t *testing.T, n int) ([]*signer, *[]error) {
 		out[i] = &signer{
 			chain: chain, key: key, report: func(err error, _ time.Duration) { results = append(results, err) },
 			decide: func(_ context.Context, want signstate.Entry) (signstate.Entry, error) {
-				next, err := signstate.Change(state, signstate.SignRequest(chain, keyOf(key), 1, want))
+				next, err := signstate.Change(state, signstate.SignRequest(chain, keyOf(key), 1, want, 0))
 				if err != nil {
 					return signstate.Entry{}, err
 				}

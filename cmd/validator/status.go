@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -124,8 +125,7 @@ func (c *control) status() statusAnswer {
 			"Do not import, and do not empty a directory", unreadable)
 	}
 	if s.Leader == "" {
-		s.add(reasonNoLeader, "no machine leads, so nothing is signed here: less than a majority is running, they "+
-			"cannot reach each other, or raftify.performance is too low")
+		s.add(reasonNoLeader, "there is no leader, so nothing is signed here: %s", whyNoLeader(c.cluster.node))
 	}
 	c.examineMachines(&s, election.Cfg)
 	for _, v := range c.validators {
@@ -195,6 +195,8 @@ func (s *statusAnswer) examineChain(v *validator, state signstate.State, known b
 		case down != nil:
 			s.add(reasonNodeDown, "chain %s: no node at %v: %v. Does it run, with priv_validator_laddr = %q?", v.ID,
 				l.addr, down, listen)
+		case errors.Is(refusal, signstate.ErrPassed):
+			why = "the last request failed: " + refusal.Error() + ". " + signstate.AheadAdvice
 		case refusal != nil:
 			why = "the last request failed: " + refusal.Error()
 		case !out.Connected:
@@ -220,32 +222,41 @@ func (s *statusAnswer) examineChain(v *validator, state signstate.State, known b
 	}
 }
 
-// examineWatch adds the alarm of a chain, or the reason why there can be none. It returns the newest watched block.
+// examineWatch adds the chain's alarm, or the reasons why this machine may miss one. It returns the latest block that
+// the first RPC has shown. The other RPCs are not trusted: each can raise a warning, but none can hide one.
 func (s *statusAnswer) examineWatch(v *validator, chain signstate.Chain) (height int64) {
-	watched, why := false, "the config has no rpc"
-	if len(v.watchers) > 0 { // only the first rpc counts: a stranger could claim any height, and hide the warning
-		state := v.watchers[0].status()
-		height = state.height
-		switch {
-		case state.err != nil:
-			why = "the first rpc fails: " + state.err.Error()
-		case chain.LastSigned().Height-state.height > maxLag:
-			why = fmt.Sprintf("the first rpc is behind, at block %d", state.height)
-		default:
-			watched = true
-		}
+	if len(v.watchers) > 0 {
+		height = v.watchers[0].status().height
 	}
-	if since := time.Unix(0, chain.Since); time.Until(since) > v.maxSilence {
-		watched = false
-		why = "its import has the future time " + since.UTC().Format(time.RFC3339)
-	}
-	switch {
-	case chain.Alarmed():
+	if chain.Alarmed() {
 		s.add(reasonForeign, "chain %s: another signer has used the key at %v, so nothing is signed. Stop and disable "+
 			"that signer, and delete its key. Then run `baton-validator import --from-chain --chain-id %[1]s`",
 			v.ID, chain.Foreign)
-	case chain.Open() && !watched:
-		s.add(reasonUnwatched, "chain %s: this machine may not notice another signer: %.300s", v.ID, why)
+	}
+	if !chain.Open() {
+		return height
+	}
+	const unwatched = "chain %s: this machine may not notice another signer: "
+	if len(v.watchers) == 0 {
+		s.add(reasonUnwatched, unwatched+"the config has no rpc", v.ID)
+	}
+	if since := time.Unix(0, chain.Since); time.Until(since) > v.maxSilence {
+		s.add(reasonUnwatched, unwatched+"its import has the future time %s", v.ID, since.UTC().Format(time.RFC3339))
+	}
+	signed := chain.LastSigned().Height
+	for i, w := range v.watchers {
+		switch state := w.status(); {
+		case state.err != nil && (i == 0 || state.failures >= maxFailures):
+			s.add(reasonUnwatched, unwatched+"rpc %v fails: %.300v", v.ID, w.rpc, state.err)
+		case signed-state.height <= maxLag, state.height == 0 && state.err != nil:
+		case i == 0:
+			s.add(reasonUnwatched, "chain %s: the cluster has signed height %d, but rpc %v is at block %d. If that "+
+				"node is behind, this machine may not notice another signer. %s", v.ID, signed, w.rpc, state.height,
+				signstate.AheadAdvice)
+		default:
+			s.add(reasonUnwatched, unwatched+"rpc %v is at block %d, and the cluster has signed height %d", v.ID,
+				w.rpc, state.height, signed)
+		}
 	}
 	return height
 }

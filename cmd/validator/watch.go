@@ -18,6 +18,9 @@ const (
 	lookBack = 100
 	// maxBackoff is the longest pause after errors of an RPC. The pause begins at rpcPoll, and doubles.
 	maxBackoff = 5 * time.Second
+	// maxFailures is how many attempts in a row must fail without any progress before an RPC counts as dead. That takes
+	// about ten seconds, so a provider's occasional error raises no warning.
+	maxFailures = 6
 	// After each commit a watcher pauses for commitPause, and for bytePause for each byte of it. So an RPC that always
 	// has new commits cannot keep a processor or the register busy.
 	commitPause = 10 * time.Millisecond
@@ -38,8 +41,9 @@ type watcher struct {
 }
 
 type watchState struct {
-	height int64 // up to which the commits were read
-	err    error // why the last attempt has failed, or nil
+	height   int64 // up to which the commits were read
+	err      error // why the last attempt has failed, or nil
+	failures int   // consecutive attempts that have failed without progress
 }
 
 func (w *watcher) status() watchState {
@@ -52,16 +56,30 @@ func (w *watcher) status() watchState {
 func (w *watcher) run(ctx context.Context) {
 	for pause := rpcPoll; ctx.Err() == nil; {
 		height, err := w.readFrom(ctx, w.status().height)
-		w.mu.Lock()
-		w.state.height = height
-		w.state.err = err
-		w.mu.Unlock()
+		w.record(height, err)
 		if err == nil {
 			pause = rpcPoll
 		} else {
 			pause = min(2*pause, maxBackoff)
 		}
 		wait.Sleep(ctx, pause)
+	}
+}
+
+// record stores the result of an attempt, and logs when the RPC dies or recovers.
+func (w *watcher) record(height int64, err error) {
+	w.mu.Lock()
+	before, after := w.state, watchState{height: height, err: err}
+	if err != nil && height == before.height {
+		after.failures = before.failures + 1
+	}
+	w.state = after
+	w.mu.Unlock()
+	switch {
+	case after.failures == maxFailures:
+		w.log.Warn().Stringer("rpc", w.rpc).Err(err).Msg("an rpc keeps failing, so another signer may go unnoticed")
+	case after.failures == 0 && before.failures >= maxFailures:
+		w.log.Info().Stringer("rpc", w.rpc).Msg("the rpc works again")
 	}
 }
 

@@ -5,7 +5,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -150,10 +153,60 @@ func TestLyingRPC(t *testing.T) {
 	w.prints("OK", "status")
 
 	w.own(50)
-	w.reports(reasonUnwatched, verdictWarning, "behind, at block 12")
+	w.reports(reasonUnwatched, verdictWarning, "is at block 12")
+	w.reports(reasonUnwatched, verdictWarning, "someone may hold those votes")
 	w.rpc.Close()
-	w.reports(reasonUnwatched, verdictWarning, "the first rpc fails")
+	w.reports(reasonUnwatched, verdictWarning, w.rpc.Listener.Addr().String()+" fails")
 	w.own(51)
+}
+
+// Every configured RPC raises a warning when it keeps failing, and the warning ends when the RPC recovers.
+func TestOutsideRPCDies(t *testing.T) {
+	t.Parallel()
+	w := newWatched(t)
+	var expired atomic.Bool
+	outside := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		if expired.Load() {
+			http.Error(out, "the API key has expired", http.StatusUnauthorized)
+			return
+		}
+		w.ServeHTTP(out, r)
+	}))
+	t.Cleanup(outside.Close)
+	w.node = newFakeNode(t)
+	w.edit(func(c *config) {
+		c.Chains[0].Node = w.node.address()
+		c.Chains[0].RPC = append(c.Chains[0].RPC, outside.URL+"/?key=secret")
+	})
+	w.start()
+	w.show(w.own(8))
+	w.prints("OK", "status")
+
+	expired.Store(true)
+	host := outside.Listener.Addr().String()
+	w.reports(reasonUnwatched, verdictWarning, "rpc "+host+" fails")
+	expired.Store(false)
+	w.until("the warning ends", func(s statusAnswer) bool {
+		return !slices.ContainsFunc(s.Problems, func(p problem) bool { return p.Reason == reasonUnwatched })
+	})
+	if log := w.log.String(); !strings.Contains(log, `"rpc":"`+host) || strings.Contains(log, "secret") {
+		t.Errorf("the log must name the host, and nothing else of the URL:\n%s", log)
+	}
+}
+
+// After a corrected genesis file was imported, nothing has been signed "since the import". The earlier votes still
+// count, so status and forget must report them.
+func TestForgetReportsVotesBeforeTheImport(t *testing.T) {
+	t.Parallel()
+	w := newWatched(t)
+	w.own(8)
+	w.prints("not signed here any more", "export", "--out", t.TempDir())
+	w.prints("10000/0/0", "import", "--genesis", w.genesis(chain, 10_000, time.Now().Add(time.Hour)))
+	if out, _ := w.do("status"); !strings.Contains(out, "last signed height 8,") {
+		t.Errorf("status: %s", out)
+	}
+	w.prints("not signed here any more", "export", "--out", t.TempDir())
+	w.prints("the last signed height/round/step was 8/0/3", "forget", "--chain-id", chain)
 }
 
 // TestTestnetBeginsAgain: the votes from before are valid on the new chain, and above its newest HRS. Another chain
@@ -169,10 +222,10 @@ func TestTestnetBeginsAgain(t *testing.T) {
 	w.prints("from now on", "import", "--chain-id", "main", "--force", "--state", w.state(w.key, "main", 70))
 
 	next := w.genesis(chain, 1, time.Now().Add(time.Hour)) // the watch does not wait for this time
-	w.fails("export and forget it first", "import", "--genesis", next)
+	w.fails("may be exported and forgotten", "import", "--genesis", next)
 	w.fails("export it first", "forget", "--chain-id", chain)
 	w.prints("the same key still signs main here", "export", "--chain-id", chain, "--out", t.TempDir())
-	w.fails("export and forget it first", "import", "--genesis", next)
+	w.fails("may be exported and forgotten", "import", "--genesis", next)
 	w.prints("is forgotten", "forget", "--chain-id", chain)
 	w.fails("Add --force", "import", "--genesis", w.genesis(chain, 1, time.Now()))
 	w.prints("above height/round/step 1/0/0", "import", "--genesis", next)

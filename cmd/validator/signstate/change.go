@@ -21,7 +21,7 @@ var (
 	// ErrMoved is returned for an import or export that arrives after a later one.
 	ErrMoved = errors.New("the chain was imported, exported or closed since the command began: check the status")
 	// ErrFull is returned for an import when the state has MaxChains other chains.
-	ErrFull = fmt.Errorf("there are %d other chains already: export and forget one", MaxChains)
+	ErrFull = fmt.Errorf("there are %d other chains already: export and forget one that has ended", MaxChains)
 	// ErrOpen is returned for a request to forget a chain that is still signed here.
 	ErrOpen = errors.New("the chain is still signed here: export it first")
 )
@@ -60,6 +60,8 @@ func (r rules) change(state, request []byte) ([]byte, error) {
 		err = s.Chains[i].doImport(ask)
 	case op == opLower:
 		err = s.Chains[i].lower(ask)
+	case op == opWitness:
+		s.Chains[i].witness(ask)
 	case op == opAlarm:
 		r.alarm(&s.Chains[i], ask)
 	default:
@@ -87,6 +89,7 @@ func (s *State) add(i int, ask Chain) error {
 // open replaces the chain by an import, which ends an alarm.
 func (c *Chain) open(ask Chain) {
 	ask.floor = ask.Newest()
+	ask.anchor = anchor{height: ask.floor.Height, time: seconds(ask.Since)}
 	*c = ask
 }
 
@@ -116,8 +119,11 @@ func (r rules) sign(c *Chain, ask Chain) error {
 	case c.Key != ask.Key:
 		return fmt.Errorf("%w: %v instead of %v", ErrKey, c.Key, ask.Key)
 	case want.Compare(newest.HRS) > 0:
-		if ok, err := r.mayAdvance(c, want.HRS, ask.Claim.By); !ok {
+		if ok, err := r.mayAdvance(c, ask); !ok {
 			return err
+		}
+		if want.Height > newest.Height || c.Imported() {
+			c.author = ask.Claim.By
 		}
 		c.Claim = Claim{}
 		c.Entries = slices.Insert(c.Entries, 0, want)

@@ -20,7 +20,7 @@ func entry(h int64, round int32, step Step, what byte) Entry {
 func TestChange(t *testing.T) {
 	fixed := func(request []byte) func([]byte) []byte { return func([]byte) []byte { return request } }
 	sign := func(h int64, round int32, step Step, what byte) func([]byte) []byte {
-		return fixed(SignRequest("hub", key, 1, entry(h, round, step, what)))
+		return fixed(SignRequest("hub", key, 1, entry(h, round, step, what), 0))
 	}
 	imports := func(chain string, key Key, last HRS) func([]byte) []byte {
 		return func(state []byte) []byte { return ImportRequest(state, chain, key, last, 0) }
@@ -49,7 +49,7 @@ func TestChange(t *testing.T) {
 		{"later round", sign(8, 1, Prevote, 'b'), nil, "8/1/2"},
 		{"later height", sign(9, 0, Propose, 'c'), nil, "9/0/1"},
 		{"no longer kept", sign(8, 0, Prevote, 'a'), ErrPassed, "9/0/1"},
-		{"another key", fixed(SignRequest("hub", Key{9}, 1, entry(10, 0, Propose, 'c'))), ErrKey, "9/0/1"},
+		{"another key", fixed(SignRequest("hub", Key{9}, 1, entry(10, 0, Propose, 'c'), 0)), ErrKey, "9/0/1"},
 		{"import with another key", imports("hub", Key{9}, HRS{20, 0, 3}), ErrKey, "9/0/1"},
 		{"repeated import", imports("hub", key, HRS{7, 0, Precommit}), nil, "9/0/1"},
 		{"export", exports("hub"), nil, "9/0/1"},
@@ -59,9 +59,9 @@ func TestChange(t *testing.T) {
 		{"import of an old file", imports("hub", key, HRS{8, 5, Precommit}), ErrOld, "9/0/1"},
 		{"import without a signature in between", imports("hub", key, HRS{9, 0, Propose}), nil, "9/0/1"},
 		{"next", sign(9, 0, Prevote, 'c'), nil, "9/0/2"},
-		{"another chain", fixed(SignRequest("zone", key, 1, entry(1, 0, Prevote, 'a'))), ErrNotImported, "9/0/2"},
+		{"another chain", fixed(SignRequest("zone", key, 1, entry(1, 0, Prevote, 'a'), 0)), ErrNotImported, "9/0/2"},
 		{"import of a new validator", imports("alpha", Key{4}, HRS{}), nil, "9/0/2"},
-		{"its first vote", fixed(SignRequest("alpha", Key{4}, 1, entry(1, 0, Prevote, 'a'))), nil, "9/0/2"},
+		{"its first vote", fixed(SignRequest("alpha", Key{4}, 1, entry(1, 0, Prevote, 'a'), 0)), nil, "9/0/2"},
 		{"malformed", fixed([]byte{1, 2}), ErrMalformed, "9/0/2"},
 	}
 	var state []byte
@@ -100,10 +100,10 @@ func TestLateImport(t *testing.T) {
 	export := ExportRequest(state, "hub")
 	do(export, nil)
 	do(first, ErrMoved)
-	do(SignRequest("hub", key, 1, entry(8, 0, Prevote, 'a')), ErrNotImported)
+	do(SignRequest("hub", key, 1, entry(8, 0, Prevote, 'a'), 0), ErrNotImported)
 	do(ImportRequest(state, "hub", key, HRS{9, 0, Precommit}, 0), nil)
 	do(export, ErrMoved)
-	do(SignRequest("hub", key, 1, entry(10, 0, Prevote, 'a')), nil)
+	do(SignRequest("hub", key, 1, entry(10, 0, Prevote, 'a'), 0), nil)
 }
 
 // naive remembers every entry of one chain that was ever decided.
@@ -159,7 +159,7 @@ func TestAgainstNaiveModel(t *testing.T) {
 				m.open, m.order = false, m.order[len(m.order)-1:]
 			default:
 				e := Entry{HRS: at, Hash: [32]byte{byte(1 + r.IntN(2))}}
-				request, allowed = SignRequest(id, key, 1, e), m.sign(e)
+				request, allowed = SignRequest(id, key, 1, e, 0), m.sign(e)
 			}
 			next, err := Change(state, request)
 			if allowed != (err == nil) {
@@ -192,9 +192,9 @@ func TestStateFitsIntoTheRegister(t *testing.T) {
 		err := change(ImportRequest(state, id, key, HRS{math.MaxInt64 - 200, math.MaxInt32, 0}, 0))
 		for step := Propose; step <= Precommit; step++ {
 			e := entry(math.MaxInt64-200, math.MaxInt32, step, 'a')
-			err = errors.Join(err, change(SignRequest(id, key, 1, e)))
+			err = errors.Join(err, change(SignRequest(id, key, 1, e, 0)))
 		}
-		claim := SignRequest(id, key, math.MaxUint32, entry(math.MaxInt64, math.MaxInt32, Propose, 'a'))
+		claim := SignRequest(id, key, math.MaxUint32, entry(math.MaxInt64, math.MaxInt32, Propose, 'a'), 0)
 		if err := errors.Join(err, change(claim)); err != nil {
 			t.Fatal(err)
 		}
@@ -208,7 +208,7 @@ func TestStateFitsIntoTheRegister(t *testing.T) {
 	state = nil
 	err := change(ImportRequest(state, "cosmoshub-4", key, HRS{25_000_000, 0, 3}, 0))
 	for step := Propose; step <= Precommit; step++ {
-		err = errors.Join(err, change(SignRequest("cosmoshub-4", key, 1, entry(25_000_001, 0, step, 'a'))))
+		err = errors.Join(err, change(SignRequest("cosmoshub-4", key, 1, entry(25_000_001, 0, step, 'a'), 0)))
 	}
 	if err != nil || len(state) > 198 {
 		t.Errorf("an ordinary chain takes %d bytes: %v", len(state), err)

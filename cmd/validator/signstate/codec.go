@@ -20,24 +20,27 @@ var (
 //	length of the id (1 byte), id
 //	key (8 bytes)
 //	number of imports and exports (uvarint)
-//	claim: height, round, machine (uvarint)
+//	claim: height, round (uvarint), machine (4 bytes, big-endian)
 //	imported HRS, foreign HRS: height, round (uvarint), step (1 byte)
 //	time of the import (8 bytes, big-endian)
 //	number of entries (1 byte)
 //	each entry: height, round (uvarint), step (1 byte), hash (32 bytes), time (8 bytes, big-endian)
 //	if the first entry is an import, which is then the only one: height, round, step of the last signature here
-const stateVersion = 5
+//	author (4 bytes, big-endian)
+//	anchor: heights below the first entry, time (uvarint), machine (4 bytes, big-endian)
+const stateVersion = 6
 
 // operation is the first byte of a request.
 type operation byte
 
 const (
-	opSign   operation = 1
-	opImport operation = 2
-	opExport operation = 3
-	opLower  operation = 4
-	opForget operation = 5
-	opAlarm  operation = 6
+	opSign    operation = 1
+	opImport  operation = 2
+	opExport  operation = 3
+	opLower   operation = 4
+	opForget  operation = 5
+	opAlarm   operation = 6
+	opWitness operation = 7
 )
 
 const (
@@ -47,9 +50,21 @@ const (
 	MaxChains = 14
 )
 
-// SignRequest asks for an entry of a chain. Decided returns the result.
-func SignRequest(chain string, key Key, by Machine, want Entry) []byte {
-	return request(opSign, Chain{ID: chain, Key: key, Claim: Claim{By: by}, Entries: []Entry{want}})
+// SignRequest asks for an entry of a chain. Decided returns the result. now is the signer's own clock in Unix
+// nanoseconds, never a time that the node has supplied.
+func SignRequest(chain string, key Key, by Machine, want Entry, now int64) []byte {
+	return request(opSign, Chain{ID: chain, Key: key, Claim: Claim{By: by}, Since: now, Entries: []Entry{want}})
+}
+
+// WitnessRequest records that the node of a machine has reached a height, whether or not its vote was signed (M9). c is
+// the chain after the SignRequest, and now is as for SignRequest. It returns nil if there is nothing to record.
+func WitnessRequest(c Chain, by Machine, height, now int64) []byte {
+	if !c.movesAnchor(by, height, seconds(now)) {
+		return nil
+	}
+	return request(opWitness, Chain{
+		ID: c.ID, Moves: c.Moves, Claim: Claim{By: by}, Since: now, Entries: imported(HRS{Height: height}),
+	})
 }
 
 // ImportRequest opens a chain. last is the last HRS that the key has signed elsewhere; only later ones are signed
@@ -94,7 +109,7 @@ func imported(last HRS) []Entry { return []Entry{{HRS: last}} }
 func request(op operation, c Chain) []byte { return appendChain([]byte{byte(op)}, c) }
 
 func parseRequest(b []byte) (operation, Chain, error) {
-	if len(b) == 0 || operation(b[0]) < opSign || operation(b[0]) > opAlarm {
+	if len(b) == 0 || operation(b[0]) < opSign || operation(b[0]) > opWitness {
 		return 0, Chain{}, fmt.Errorf("%w: unknown request", ErrMalformed)
 	}
 	c, rest, err := parseChain(b[1:])
@@ -153,7 +168,7 @@ func appendChain(b []byte, c Chain) []byte {
 	b = binary.AppendUvarint(b, uint64(c.Moves))
 	b = binary.AppendUvarint(b, uint64(c.Claim.Height))
 	b = binary.AppendUvarint(b, uint64(c.Claim.Round))
-	b = binary.AppendUvarint(b, uint64(c.Claim.By))
+	b = binary.BigEndian.AppendUint32(b, uint32(c.Claim.By))
 	b = appendHRS(appendHRS(b, c.floor), c.Foreign)
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Since))
 	b = append(b, byte(len(c.Entries)))
@@ -164,7 +179,10 @@ func appendChain(b []byte, c Chain) []byte {
 	if c.Imported() {
 		b = appendHRS(b, c.earlier)
 	}
-	return b
+	b = binary.BigEndian.AppendUint32(b, uint32(c.author))
+	b = binary.AppendUvarint(b, uint64(c.Newest().Height-c.anchor.height))
+	b = binary.AppendUvarint(b, uint64(c.anchor.time))
+	return binary.BigEndian.AppendUint32(b, uint32(c.anchor.by))
 }
 
 func parseChain(b []byte) (c Chain, rest []byte, err error) {
@@ -174,7 +192,7 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 	c.Moves = uint32(r.uvarint(math.MaxUint32))
 	c.Claim.Height = int64(r.uvarint(math.MaxInt64))
 	c.Claim.Round = int32(r.uvarint(math.MaxInt32))
-	c.Claim.By = Machine(r.uvarint(math.MaxUint32))
+	c.Claim.By = r.machine()
 	c.floor = r.hrs()
 	c.Foreign = r.hrs()
 	c.Since = int64(r.uint64())
@@ -197,6 +215,10 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 	if c.Imported() {
 		c.earlier = r.hrs()
 	}
+	c.author = r.machine()
+	c.anchor.height = c.Newest().Height - int64(r.uvarint(uint64(c.Newest().Height)))
+	c.anchor.time = int64(r.uvarint(math.MaxInt64))
+	c.anchor.by = r.machine()
 	if r.bad || c.Imported() && n > 1 {
 		return Chain{}, nil, fmt.Errorf("%w: chain %q", ErrMalformed, c.ID)
 	}
@@ -233,6 +255,13 @@ func (r *reader) hrs() HRS {
 		r.bad = true
 	}
 	return p
+}
+
+func (r *reader) machine() Machine {
+	if b := r.take(4); b != nil {
+		return Machine(binary.BigEndian.Uint32(b))
+	}
+	return 0
 }
 
 func (r *reader) uint64() uint64 {

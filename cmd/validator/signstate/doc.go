@@ -8,7 +8,8 @@
 //   - An entry that is still kept may be signed again. The signature has the same bytes.
 //   - A chain begins with an import of the last signed HRS. An export ends it.
 //   - An import must fit what the chain shows. Its HRS can be lowered only while the chain has not reached it.
-//   - An HRS far above the newest entry needs the nodes of two machines. Far above an import nothing is signed.
+//   - The node of one machine can advance only a limited distance beyond the last height that two machines reached.
+//   - Nothing is signed far above an import.
 //   - A signature that the cluster has certainly not made closes the chain until the next import.
 //   - A signed HRS is used again only after its chain was exported and forgotten.
 package signstate

@@ -11,7 +11,7 @@ func (r *register) chain() Chain {
 	return c
 }
 
-func (r *register) sign(e Entry) error { return r.do(SignRequest("hub", key, 1, e)) }
+func (r *register) sign(e Entry) error { return r.do(SignRequest("hub", key, 1, e, 0)) }
 
 func (r *register) refuses(want, got error) {
 	r.t.Helper()

@@ -12,8 +12,14 @@ var (
 	ErrStarted = errors.New("a chain with this id is running")
 )
 
+// AheadAdvice ends every message about a cluster that may have signed above the chain's height. An attacker who has
+// obtained such votes can turn them into evidence as soon as the validator signs one of those heights again.
+const AheadAdvice = "If the cluster has signed above the chain's real height, someone may hold those votes: do not " +
+	"forget the chain or delete the state, and wait until the chain has passed that height"
+
 // resetAdvice ends the errors that a reset of the chain may have caused.
-const resetAdvice = "If a testnet has begun again under the same id, export and forget it first"
+const resetAdvice = "Only a testnet that has restarted under the same id may be exported and forgotten, because " +
+	"anyone who holds the old votes could then prove a double sign"
 
 // Genesis is the beginning of a chain.
 type Genesis struct {

@@ -12,8 +12,9 @@ var (
 	ErrOtherSigner = errors.New("another signer still signs with this key")
 	// ErrAhead is returned for a file with a height that the chain has not reached.
 	ErrAhead = errors.New("the file is ahead of the chain")
-	// ErrSightBehind is returned when a node or the cluster knows of a greater height than the RPC shows.
-	ErrSightBehind = errors.New("the RPC is behind the chain")
+	// ErrSightBehind is returned when a node or the cluster knows of a greater height than the RPC shows. Either the
+	// RPC is behind, or the greater height is false.
+	ErrSightBehind = errors.New("the RPC shows a lower height than expected")
 	// ErrNoEvidence is returned for an import that has no height of the chain.
 	ErrNoEvidence = errors.New("an import needs a file, or the RPC of a node")
 )
@@ -120,8 +121,8 @@ func (i Import) checkReached(before []byte) error {
 		height = i.Sight.Height
 	}
 	if height > 0 && signed.Height-height > maxLead {
-		return fmt.Errorf("%w: the node is at height %d, and the key has signed %v. Name another one with --rpc. %s",
-			ErrSightBehind, height, signed, resetAdvice)
+		return fmt.Errorf("%w: the node is at height %d, and the key has signed %v. If that node is behind, name "+
+			"another one with --rpc. %s. %s", ErrSightBehind, height, signed, AheadAdvice, resetAdvice)
 	}
 	return nil
 }
@@ -151,8 +152,8 @@ func (i Import) check(have Chain, elsewhere bool) error {
 		return fmt.Errorf("%w: it is at height %d, and a node asks for %d. Let it catch up, or name another one with "+
 			"--rpc", ErrSightBehind, s.Height, i.Asked)
 	case have.LastSigned().Height-s.Height > maxLead:
-		return fmt.Errorf("%w: it is at height %d, and this cluster has signed %v. Name another one with --rpc",
-			ErrSightBehind, s.Height, have.LastSigned())
+		return fmt.Errorf("%w: it is at height %d, and this cluster has signed %v. If that node is behind, name "+
+			"another one with --rpc. %s", ErrSightBehind, s.Height, have.LastSigned(), AheadAdvice)
 	case i.File == nil && s.Fresh == 0 && have.Newest().Height-s.Height > maxLead: // a stuck node looks like a halt
 		return fmt.Errorf("%w: it stands at height %d, and %v was imported. Name another one with --rpc. If that "+
 			"import was wrong, import the right file", ErrSightBehind, s.Height, have.Newest())

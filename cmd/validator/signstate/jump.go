@@ -5,18 +5,28 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"time"
 )
 
 var (
-	// ErrJump is returned for an HRS that is too far above the newest one to be signed on the word of one node (M9).
-	ErrJump = errors.New("the height/round/step is far above the last signature")
+	// ErrJump is returned for an HRS that is too far ahead to be signed at the request of one machine's node (M9).
+	ErrJump = errors.New("the height/round/step is too far ahead")
 	// ErrImportDistance is returned when an imported HRS is far from the height that a node asks for (M10).
 	ErrImportDistance = errors.New("the imported state does not fit the height of the chain")
 )
 
 const (
-	// maxStep is how many heights, and how many rounds, the node of one machine may skip.
+	// maxStep is how many rounds the node of one machine may skip, and how many heights it may always be above the
+	// anchor.
 	maxStep = 100
+	// maxRate is how many more heights the node of one machine may advance for each second since the anchor was set.
+	// It must exceed the chain's block rate, so that a single surviving node can keep signing.
+	maxRate = 5
+	// freshSeconds is how long after the anchor's last move nodes far below the newest entry may still move it. After a
+	// longer gap, such nodes are catching up from an outage and say nothing about the height of the chain.
+	freshSeconds = 60
+	// Moving the anchor costs a write to the register, so it moves only after anchorSeconds or anchorHeights.
+	anchorSeconds, anchorHeights = 5, maxStep / 2
 	// maxJump is how many heights the nodes of two machines may skip: three years at ten blocks a second.
 	maxJump = 1_000_000_000
 	// maxImportDistance is how many blocks a chain may make between the last signature elsewhere and the import.
@@ -49,6 +59,46 @@ type Claim struct {
 	By     Machine
 }
 
+// anchor is the latest height that the nodes of two machines are known to have reached. The node of one machine can
+// advance only a limited distance beyond it (M9).
+type anchor struct {
+	height int64
+	time   int64   // in Unix seconds, by the clock of the signer that set the anchor
+	by     Machine // the second of the two machines, or zero after an import
+}
+
+// allows reports whether the node of a single machine may ask for a height at the time now, in Unix seconds.
+func (a anchor) allows(height, now int64) bool {
+	return height-a.height <= maxStep+maxRate*max(0, now-a.time)
+}
+
+// seconds converts a time in Unix nanoseconds to the unit of an anchor.
+func seconds(nanos int64) int64 { return max(0, nanos/int64(time.Second)) }
+
+// movesAnchor reports whether the anchor should move because the node of a machine has asked for a height.
+//
+// Refused requests count too. While a compromised node runs ahead, the honest nodes keep asking for the chain's real
+// height, which keeps the anchor fresh and denies the attacker any allowance for elapsed time. But a single node that
+// lags behind must not hold back a healthy one, so two machines have to take turns at that.
+func (c *Chain) movesAnchor(by Machine, height, now int64) bool {
+	lag, age := c.Newest().Height-height, now-c.anchor.time
+	switch {
+	case !c.Open(), c.Imported(), by == c.author, height <= c.anchor.height, lag < 0:
+		return false
+	case lag > maxStep/2 && (by == c.anchor.by || age > freshSeconds):
+		return false
+	}
+	return age >= anchorSeconds || height-c.anchor.height >= anchorHeights
+}
+
+// witness applies a WitnessRequest.
+func (c *Chain) witness(ask Chain) {
+	by, height, now := ask.Claim.By, ask.Newest().Height, seconds(ask.Since)
+	if c.Moves == ask.Moves && c.movesAnchor(by, height, now) {
+		c.anchor = anchor{height, now, by}
+	}
+}
+
 // skips reports whether to is more than maxStep heights or rounds above from.
 func skips(from, to HRS) bool {
 	if to.Height == from.Height {
@@ -71,9 +121,11 @@ func checkDistance(last, now int64) error {
 	return nil
 }
 
-// mayAdvance reports whether want, which is above the newest entry, may become an entry. Every entry ends the signing
-// of every HRS below it, so a jump needs the nodes of two machines. For the first of them mayAdvance records a claim.
-func (r rules) mayAdvance(c *Chain, want HRS, by Machine) (bool, error) {
+// mayAdvance reports whether the HRS in ask, which is above the newest entry, may become an entry. An entry prevents
+// all signatures below it, so an HRS beyond the limit of one machine needs the nodes of two. For the first of them,
+// mayAdvance records a claim.
+func (r rules) mayAdvance(c *Chain, ask Chain) (bool, error) {
+	want, by, now := ask.Newest(), ask.Claim.By, seconds(ask.Since)
 	newest := c.Entries[0]
 	if c.Imported() && !r.anyImport {
 		if err := checkDistance(newest.Height, want.Height); err != nil {
@@ -81,12 +133,20 @@ func (r rules) mayAdvance(c *Chain, want HRS, by Machine) (bool, error) {
 		}
 	}
 	claimed := HRS{Height: c.Claim.Height, Round: c.Claim.Round}
+	skipped := want.Round
+	if want.Height == newest.Height {
+		skipped -= newest.Round
+	}
+	// Later rounds and steps of a signed height cost no further blocks, so they are allowed even if the anchor has
+	// moved.
+	reachable := want.Height == newest.Height || c.anchor.allows(want.Height, now)
 	switch {
-	case !skips(newest.HRS, want) || r.anyJump:
+	case reachable && skipped <= maxStep, r.anyJump:
 		return true, nil
 	case want.Height-newest.Height > maxJump:
 		return false, fmt.Errorf("%w: no chain gets from %v to %v", ErrJump, newest.HRS, want)
 	case c.Claim.By != 0 && c.Claim.By != by && !skips(claimed, want) && !skips(want, claimed):
+		c.anchor = anchor{max(c.anchor.height, min(want.Height, claimed.Height)), now, by}
 		return true, nil
 	}
 	c.Claim = Claim{want.Height, want.Round, by}

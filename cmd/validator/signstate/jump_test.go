@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"testing"
+	"time"
 )
 
 // register is a state with one chain.
@@ -12,6 +13,7 @@ type register struct {
 	t     *testing.T
 	rules rules
 	state []byte
+	now   time.Duration // since the import
 }
 
 func importedAt(t *testing.T, r rules, height int64) *register {
@@ -20,14 +22,29 @@ func importedAt(t *testing.T, r rules, height int64) *register {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &register{t, r, state}
+	return &register{t: t, rules: r, state: state}
 }
 
-// vote returns nil if a machine may sign a prevote.
+// vote makes the requests of a signer whose node asks for a prevote. It returns nil if the machine may sign.
 func (r *register) vote(machine string, height int64, round int32) error {
 	r.t.Helper()
-	want := entry(height, round, Prevote, 'a')
-	request := SignRequest("hub", key, MachineOf(machine), want)
+	want, by := entry(height, round, Prevote, 'a'), MachineOf(machine)
+	err := r.apply(SignRequest("hub", key, by, want, int64(r.now)))
+	if err == nil {
+		_, err = Decided(r.state, "hub", want.HRS)
+	}
+	c, _ := Find(r.state, "hub")
+	if request := WitnessRequest(c, by, height, int64(r.now)); request != nil {
+		if err := r.apply(request); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+	return err
+}
+
+// apply changes the state, and checks that the request is idempotent.
+func (r *register) apply(request []byte) error {
+	r.t.Helper()
 	next, err := r.rules.change(r.state, request)
 	if err != nil {
 		return err
@@ -36,8 +53,105 @@ func (r *register) vote(machine string, height int64, round int32) error {
 		r.t.Fatalf("the repeated request changes the state: %v", err)
 	}
 	r.state = next
-	_, err = Decided(next, "hub", want.HRS)
-	return err
+	return nil
+}
+
+// climb is an attacker on a machine's node, who advances as far as possible at once. It returns the signed height.
+func (r *register) climb(machine string) int64 {
+	r.t.Helper()
+	c, _ := Find(r.state, "hub")
+	height := c.Newest().Height
+	for _, step := range []int64{maxStep, 10, 1} {
+		for i := 0; i < 1000 && r.vote(machine, height+step, 0) == nil; i++ {
+			height += step
+		}
+	}
+	return height
+}
+
+const blockTime = 6 * time.Second
+
+// attackerLead lets an attacker on machine c climb after each block, while the honest nodes follow the chain. It
+// returns how far above the chain the cluster has signed at the end.
+func attackerLead(t *testing.T, off rules, blocks int64, honest ...string) int64 {
+	t.Helper()
+	const quietBlocks = 20
+	r, lead := importedAt(t, off, 0), int64(0)
+	for height := int64(1); height <= quietBlocks+blocks; height++ {
+		r.now += blockTime
+		for _, machine := range honest {
+			if err := r.vote(machine, height, 0); err != nil && height <= quietBlocks {
+				t.Fatal(err)
+			}
+		}
+		if height <= quietBlocks {
+			_ = r.vote("c", height, 0)
+		} else {
+			lead = r.climb("c") - height
+		}
+	}
+	return lead
+}
+
+func TestOneNodeCannotRunAhead(t *testing.T) {
+	const hour = int64(time.Hour / blockTime)
+	perBlock := maxRate * int64(blockTime/time.Second)
+	if lead := attackerLead(t, rules{}, hour, "a", "b"); lead > maxStep+2*perBlock {
+		t.Errorf("beside two honest nodes, the attacker is %d heights ahead", lead)
+	}
+	if lead := attackerLead(t, rules{}, hour, "a"); lead > maxStep+hour*perBlock {
+		t.Errorf("beside one honest node, the attacker is %d heights ahead", lead)
+	}
+}
+
+func TestOneNodeCannotRunAhead_Mutation(t *testing.T) {
+	if lead := attackerLead(t, rules{anyJump: true}, 1, "a", "b"); lead < 100_000 {
+		t.Errorf("without M9 the attacker is only %d heights ahead", lead)
+	}
+}
+
+// A single node keeps signing on a fast chain, whatever a second machine's node does far behind it.
+func TestSurvivingNodeKeepsSigning(t *testing.T) {
+	const fast, heights = 400 * time.Millisecond, 3000
+	for name, other := range map[string]func(height int64) int64{
+		"alone":                  func(int64) int64 { return 0 },
+		"beside a stuck node":    func(height int64) int64 { return min(height, 5) },
+		"beside a slower node":   func(height int64) int64 { return height * 2 / 3 },
+		"beside one catching up": func(height int64) int64 { return min(height, 10*(height-heights/2)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, refused := importedAt(t, rules{}, 0), 0
+			for height := int64(1); height <= heights; height++ {
+				r.now += fast
+				if r.vote("a", height, 0) != nil {
+					refused++
+				}
+				if h := other(height); h > 0 {
+					_ = r.vote("b", h, 0)
+				}
+			}
+			if refused > 0 {
+				t.Errorf("%d votes were refused", refused)
+			}
+		})
+	}
+}
+
+// After a week without votes, a single node signs again, whether it jumps to the tip or votes at every height.
+func TestSurvivingNodeAfterOutage(t *testing.T) {
+	const week = 7 * 24 * time.Hour
+	const tip = int64(week / blockTime)
+	for _, first := range []int64{tip, tip - 2000} {
+		r := importedAt(t, rules{}, 0)
+		err := r.vote("a", 1, 0)
+		r.now += week
+		for height := first; height <= tip && err == nil; height++ {
+			err = r.vote("a", height, 0)
+		}
+		if err != nil {
+			t.Errorf("from height %d: %v", first, err)
+		}
+	}
 }
 
 func TestJumps(t *testing.T) {
@@ -54,10 +168,10 @@ func TestJumps(t *testing.T) {
 		{"the last round of all", "a", 101, math.MaxInt32, ErrJump},
 		{"that round of the next height", "a", 102, math.MaxInt32, ErrJump},
 		{"the next round", "b", 101, 1, nil},
-		{"the longest step", "a", 201, 100, nil},
-		{"many rounds, one by one", "a", 201, 101, nil},
-		{"one height more", "a", 302, 0, ErrJump},
-		{"a machine does not confirm itself", "a", 303, 0, ErrJump},
+		{"the longest step", "a", 200, 100, nil},
+		{"many rounds, one by one", "a", 200, 101, nil},
+		{"one height more", "a", 201, 0, ErrJump},
+		{"a machine does not confirm itself", "a", 202, 0, ErrJump},
 		{"a claim far below confirms nothing", "b", 9_000_000, 0, ErrJump},
 		{"nor does one far above", "a", 5_000_000, 0, ErrJump},
 		{"two nodes after months without a vote", "c", 5_000_001, 0, nil},

@@ -63,12 +63,16 @@ type Chain struct {
 	Claim Claim
 	// Entries are the newest entries, newest first. There is always one.
 	Entries []Entry
+	// author is the machine that was the first to ask for the height of the newest entry, or zero after an import.
+	author Machine
+	// anchor limits how far the node of one machine may advance (M9).
+	anchor anchor
 	// earlier is the last HRS that was signed here before the import. It is zero unless the chain is Imported.
 	earlier HRS
 	// floor is the imported HRS. Other signers may have signed up to it.
 	floor HRS
 	// Since is the time of the import in Unix nanoseconds. An older vote may belong to an earlier chain with the same
-	// id.
+	// id. In a request for a signature or from a witness, it is the sender's current time.
 	Since int64
 	// Foreign is the HRS of the signature that has closed the chain (M13), or zero.
 	Foreign HRS
