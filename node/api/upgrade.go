@@ -118,7 +118,7 @@ type Rehearsal struct {
 	NewMicros     int64 `json:"new_us"`
 	// Deterministic is set if a second run gave the same state.
 	Deterministic bool `json:"deterministic"`
-	// SwitchMicros is the time that Migrate takes on the newest state. No transaction commits meanwhile.
+	// SwitchMicros is the time that the switch takes on the latest state. No transaction commits meanwhile.
 	SwitchMicros int64 `json:"switch_us"`
 	// Migration is absent unless the version changes the state over many blocks.
 	Migration *MigrationEstimate `json:"migration,omitempty"`

@@ -162,17 +162,6 @@ func TestClusterRefusesAChangedMap(t *testing.T) {
 	}
 }
 
-// interrupted is a version whose trials call a function.
-type interrupted struct {
-	bank
-	during func()
-}
-
-func (v interrupted) Migrate(*chain.Context, string) error {
-	v.during()
-	return nil
-}
-
 // A map that the next version lacks is empty in the trial, and gets an entry before the switch.
 func TestMapThatIsFilledAfterTheTrial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -183,7 +172,11 @@ func TestMapThatIsFilledAfterTheTrial(t *testing.T) {
 			}
 		})
 		first := escrowOf("1", chain.NewMap[uint64, held]("locks"))
-		next := interrupted{escrowOf("2", chain.NewMap[uint64, held]("holds")), deposits}
+		next := escrowOf("2", chain.NewMap[uint64, held]("holds"))
+		next.Handlers = append(next.Handlers, chain.OnMigrate("1", func(*chain.Context) error {
+			deposits()
+			return nil
+		}))
 		o := escrowOptions()
 		o.Virtual = true
 		o.Node = func(cfg *node.Config) { cfg.Apps = []chain.App{next, first} }

@@ -233,7 +233,7 @@ func (r *simRun) draw(s *step) (from string, message json.RawMessage, err error)
 			return nil
 		})
 	}
-	if app, ok := versions[0].(chain.Describer); ok && m == nil {
+	if app, ok := versions[0].(chain.Describer); ok && m == nil && len(app.Messages()) > 0 {
 		r.mu.Lock()
 		from, m = newDrawer(rng, r.Balances, r.seen, time.UnixMilli(st.TimeMs())).message(app)
 		r.mu.Unlock()

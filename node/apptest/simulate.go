@@ -107,7 +107,7 @@ func newSimulator(t *testing.T, app chain.App, check func(r chain.Reader) error,
 	}
 	sim := &simulator{Simulation: s, t: t, versions: append([]chain.App{app}, s.Upgrades...), check: check}
 	for _, v := range sim.versions {
-		if _, ok := v.(chain.Describer); !ok && s.Next == nil {
+		if d, ok := v.(chain.Describer); (!ok || len(d.Messages()) == 0) && s.Next == nil {
 			t.Fatalf("version %s does not describe its messages: set Simulation.Next", v.CodeVersion())
 		}
 	}

@@ -28,7 +28,7 @@ type seat struct {
 }
 
 func newTickets(version, flaw string) tickets {
-	return tickets{version: version, flaw: flaw, Handlers: chain.Handlers{
+	t := tickets{version: version, flaw: flaw, Handlers: chain.Handlers{
 		chain.Transfers(),
 		chain.On("book", func(ctx *chain.Context, m seat) error {
 			n, err := count(ctx, m.Seat)
@@ -47,13 +47,17 @@ func newTickets(version, flaw string) tickets {
 			return ctx.Set([]byte(m.Seat), strconv.AppendInt(nil, int64(n+1), 10))
 		}),
 	}}
+	if version != "1" {
+		t.Handlers = append(t.Handlers, chain.OnMigrate("1", t.migrate))
+	}
+	return t
 }
 
 func (tickets) Name() string                                 { return "tickets" }
 func (t tickets) CodeVersion() string                        { return t.version }
 func (tickets) Genesis(*chain.Context, *chain.Genesis) error { return nil }
 
-func (t tickets) Migrate(ctx *chain.Context, _ string) error {
+func (t tickets) migrate(ctx *chain.Context) error {
 	if n, err := count(ctx, "a"); err != nil || n == 0 || t.flaw != "migrates badly" {
 		return err
 	}

@@ -83,7 +83,7 @@ func (c *Chain) ownBlock(txs ...*chain.Tx) []block.Event {
 	return next.Events().List
 }
 
-// Upgrade switches the chain to another version of the application, and runs its Migrate. The steps of a
+// Upgrade switches the chain to another version of the application, and runs its [chain.OnMigrate]. The steps of a
 // [chain.MovedMap] follow in Wait, one for each [chain.StepPause]. So a test can send messages between them. The test
 // fails where a cluster would refuse the switch, and if the version cannot read some entry of a map, or a waiting
 // message. The chain must have neither listeners nor approvers.

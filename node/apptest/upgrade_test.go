@@ -25,7 +25,6 @@ import (
 type tally struct {
 	chain.Handlers
 	version string
-	migrate func() // if not nil, it is called by each migration and each trial
 }
 
 type payment struct {
@@ -33,7 +32,7 @@ type payment struct {
 }
 
 func newTally(version string, weight int) tally {
-	return tally{version: version, Handlers: chain.Handlers{chain.On("pay", func(ctx *chain.Context, m payment) error {
+	t := tally{version: version, Handlers: chain.Handlers{chain.On("pay", func(ctx *chain.Context, m payment) error {
 		if err := ctx.Transfer(ctx.Sender(), chain.ModuleAccount("tally", "till"), "native", m.Amount); err != nil {
 			return err
 		}
@@ -43,6 +42,19 @@ func newTally(version string, weight int) tally {
 		}
 		return ctx.Set([]byte("n"), strconv.AppendInt(nil, int64(n+weight), 10))
 	})}}
+	if version != "tally-1" {
+		t.Handlers = append(t.Handlers, chain.OnMigrate("tally-1", noteCount))
+	}
+	return t
+}
+
+// beforeMigration returns a copy of a later version that calls f at the start of each migration and each trial.
+func (t tally) beforeMigration(f func()) tally {
+	t.Handlers = chain.Handlers{t.Handlers[0], chain.OnMigrate("tally-1", func(ctx *chain.Context) error {
+		f()
+		return noteCount(ctx)
+	})}
+	return t
 }
 
 func count(r chain.Reader, key string) (int, error) {
@@ -57,10 +69,7 @@ func (tally) Name() string                                 { return "tally" }
 func (t tally) CodeVersion() string                        { return t.version }
 func (tally) Genesis(*chain.Context, *chain.Genesis) error { return nil }
 
-func (t tally) Migrate(ctx *chain.Context, _ string) error {
-	if t.migrate != nil {
-		t.migrate()
-	}
+func noteCount(ctx *chain.Context) error {
 	n, err := count(ctx, "n")
 	if err != nil {
 		return err
@@ -142,7 +151,7 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			c.Stop(i)
 			own := two
-			own.migrate = func() { moment.migrate(i) }
+			own = own.beforeMigration(func() { moment.migrate(i) })
 			c.Install(i, own, one)
 			c.Start(i)
 			moment.know(i, c.nodes[i].Node)

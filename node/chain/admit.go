@@ -2,22 +2,29 @@ package chain
 
 import "errors"
 
-// Admitter is an [App] that sees each client transaction before its messages run. That includes built-in messages such
-// as [AddKey] and [Noop], and withdrawals to another chain. Use it for a fee, an allowlist, or a pause. An App without
-// it gets [AdmitDefault]. Source: the AnteHandler of the Cosmos SDK.
+// OnAdmit returns a [Handler] that calls admit for each client transaction before its messages run. That includes
+// built-in messages such as [AddKey] and [Noop], and withdrawals to another chain. Use it for a fee, an allowlist, or a
+// pause. An App registers at most one such function, and gets [AdmitDefault] if it registers none. Source: the
+// AnteHandler of the Cosmos SDK.
 //
-// Admit is a part of the transaction, and has the rules of [App.Execute]. After an error of Admit or of a message, the
+//	chain.Handlers{chain.OnAdmit(chargeFee), chain.On("buy", buy)}
+//
+// admit is part of the transaction, and follows the rules of [App.Execute]. If admit or a message returns an error, the
 // transaction has no effect. So unlike in Cosmos, a rejected transaction pays no fee.
 //
-// Admit is not called for the leader's own transactions, nor for the messages of upgrades and of the bridge's roles.
-// The chain checks their senders itself, and a faulty Admit must not prevent the upgrade that fixes it (PROTOCOL S1).
-type Admitter interface {
-	Admit(ctx *Context, tx TxInfo) error
+// admit is not called for the leader's own transactions, nor for the messages of upgrades and of the bridge's roles.
+// The chain checks their senders itself, and a faulty admit must not prevent the upgrade that fixes it (PROTOCOL S1).
+func OnAdmit(admit func(ctx *Context, tx TxInfo) error) Handler {
+	h := Handler{dueOnly: true, admit: admit}
+	if admit == nil {
+		h.err = errors.New("OnAdmit: the function is nil")
+	}
+	return h
 }
 
-// TxInfo describes a transaction to an [Admitter]. The [Context] has its sender, its signers and its hash.
+// TxInfo describes a transaction to the function of [OnAdmit]. The [Context] has its sender, signers and hash.
 type TxInfo struct {
-	// Messages has at least one message. Admit must not modify them.
+	// Messages has at least one message. The function must not modify them.
 	Messages []Message
 	// Bytes is the size of the payload, which the chain stores.
 	Bytes int
@@ -52,19 +59,31 @@ func AdmitDefault(ctx *Context, tx TxInfo) error {
 	return err
 }
 
-// admit calls the App's Admit for the transaction of ctx, unless the chain checks its sender.
+// admit runs the App's admission check for the transaction of ctx, unless the chain checks its sender.
 func (ex *execution) admit(ctx *Context, messages []Message) error {
 	if messages[0].ofRole {
 		return nil
 	}
-	return ex.callApp(func() error {
-		return admitBy(ex.code.app, ctx, TxInfo{Messages: messages, Bytes: len(ctx.tx.raw.Payload)})
-	})
+	admit := ex.code.admit
+	if admit == nil {
+		admit = AdmitDefault
+	}
+	return ex.callApp(func() error { return admit(ctx, TxInfo{Messages: messages, Bytes: len(ctx.tx.raw.Payload)}) })
 }
 
-func admitBy(app App, ctx *Context, tx TxInfo) error {
-	if a, ok := app.(Admitter); ok {
-		return a.Admit(ctx, tx)
+// admitOf returns the admission check of an App, or nil if it has none. An App that embeds [Ledger] charges the
+// Ledger's fee unless it registers its own check.
+func admitOf(app App) func(*Context, TxInfo) error {
+	if renamed, ok := app.(otherVersion); ok {
+		return admitOf(renamed.App)
 	}
-	return AdmitDefault(ctx, tx)
+	for _, h := range handlersOf(app) {
+		if h.admit != nil {
+			return h.admit
+		}
+	}
+	if ledger, ok := app.(interface{ chargeFee(*Context, TxInfo) error }); ok {
+		return ledger.chargeFee
+	}
+	return nil
 }

@@ -11,14 +11,6 @@ import (
 
 const setThresholdJSON = `{"type":"set_threshold","threshold":1}`
 
-// admitting is the ledger with an Admit of the test.
-type admitting struct {
-	Ledger
-	admit func(ctx *Context, tx TxInfo) error
-}
-
-func (a admitting) Admit(ctx *Context, tx TxInfo) error { return a.admit(ctx, tx) }
-
 func wantOutcomes(t *testing.T, results []TxResult, want ...string) {
 	t.Helper()
 	for i, r := range results {
@@ -85,14 +77,14 @@ func TestSalt(t *testing.T) {
 func TestAdmitComesFirst(t *testing.T) {
 	ws := newWallets(2)
 	var seen []string
-	e, s := newChain(t, testGenesis(ws), admitting{admit: func(ctx *Context, tx TxInfo) error {
+	e, s := newChain(t, testGenesis(ws), newHooked(LedgerVersion, OnAdmit(func(ctx *Context, tx TxInfo) error {
 		held, err := ctx.Balance(ctx.Sender(), NativeAsset)
 		seen = append(seen, fmt.Sprint(len(tx.Messages), " ", tx.Messages[0].Type, " ", held))
 		if ctx.Sender() == ws[1].pub {
 			return Reject("not_listed", "this account is not admitted")
 		}
 		return errors.Join(err, ctx.PayFee(ctx.Sender(), ws[1].pub, NativeAsset, NewAmount(10)))
-	}})
+	})))
 	b, next, results := mustBuild(t, e, s, mustParse(t, e,
 		ws[0].transfer(0, ws[1].pub, "991"), ws[0].messages(0, 0, setThresholdJSON+","+setThresholdJSON),
 		ws[1].messages(0, 0, setThresholdJSON))...)
@@ -112,7 +104,8 @@ func TestAdmitComesFirst(t *testing.T) {
 // brokenAdmitChain returns a chain whose Admit panics, and a proposal of an upgrade for it.
 func brokenAdmitChain(t *testing.T) (*Executor, *State, []*Tx) {
 	t.Helper()
-	e, s := newChain(t, testGenesis(nil), admitting{admit: func(*Context, TxInfo) error { panic("a bug") }})
+	e, s := newChain(t, testGenesis(nil),
+		newHooked(LedgerVersion, OnAdmit(func(*Context, TxInfo) error { panic("a bug") })))
 	processor, listener := newWallet(1_000_000), newWallet(1_000_001)
 	return e, s, mustParse(t, e,
 		processor.messages(0, 0, `{"type":"propose_upgrade","version":"2"}`),
@@ -175,12 +168,12 @@ func (m *meter) End(candidate int) bool {
 
 func TestMeterCountsRejections(t *testing.T) {
 	ws := newWallets(2)
-	e, s := newChain(t, testGenesis(ws), admitting{admit: func(ctx *Context, _ TxInfo) error {
+	e, s := newChain(t, testGenesis(ws), newHooked(LedgerVersion, OnAdmit(func(ctx *Context, _ TxInfo) error {
 		if ctx.Sender() == ws[1].pub {
 			runtime.Goexit()
 		}
 		return nil
-	}})
+	})))
 	m := &meter{left: 2}
 	b, _, results, err := e.Build(s, BuildSpec{Meter: m}, mustParse(t, e,
 		ws[0].transfer(0, ws[1].pub, "5000"), ws[1].transfer(0, ws[0].pub, "1"), ws[0].transfer(0, ws[1].pub, "1")))

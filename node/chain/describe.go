@@ -18,7 +18,7 @@ type Description struct {
 	Messages []MessageType
 	Events   []EventType
 	Queries  []QueryType
-	// Opaque has the types of the App's messages whose fields are unknown, because the App is no [Describer].
+	// Opaque has the types of the App's messages whose fields are unknown, because no [Describer] lists them.
 	Opaque []string
 }
 
@@ -51,8 +51,11 @@ func Describe(app App, modules ...Module) Description {
 		d.Messages = described.Messages()
 	case Ledger:
 		d.Messages = Handlers{Transfers()}.Messages()
-	default:
-		d.Opaque = app.MessageTypes()
+	}
+	for _, typ := range app.MessageTypes() {
+		if !slices.ContainsFunc(d.Messages, func(m MessageType) bool { return m.Name == typ }) {
+			d.Opaque = append(d.Opaque, typ)
+		}
 	}
 	own := userMessages()
 	var ofModules []EventType

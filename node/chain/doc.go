@@ -29,9 +29,9 @@
 //	state as bytes, in byte order              [Context] Get, Set, Delete, Range, RangeBack
 //	assets; an escrow; payments of users       [Context] Transfer, Mint, Burn; [ModuleAccount]; [Transfers]
 //	an error with a code for programs          [Reject], [RejectForNow]
-//	a fee, a list of accounts, a pause         [Admitter]
+//	a fee, a list of accounts, a pause         [OnAdmit]
 //	scheduled messages                         [Context.At] with [OnTime]
-//	another form of the state in a new version [Migrator]; for many entries [MovedMap]
+//	another form of the state in a new version [OnMigrate]; for many entries [MovedMap]
 //	what happened, for clients                 [Context] Emit: receipts, and GET /v1/events?type=…&account=…
 //	settings in the genesis file               [Genesis.AppFields] with [ReadFields]
 //	GET /v1/app/… on every node                [Queries], or any [Querier]

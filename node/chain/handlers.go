@@ -10,17 +10,21 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// Handler decodes and executes the messages of one type. Make one with [On] or [OnTime]. [Uses] returns a Handler
-// without a type.
+// Handler decodes and executes the messages of one type. Make one with [On] or [OnTime]. [Uses], [OnAdmit] and
+// [OnMigrate] return Handlers without a message type.
 type Handler struct {
 	typ     string
 	message reflect.Type
 	layout  []fieldLayout
 	handle  messageHandler
-	err     error // what is wrong with the Go type
+	err     error // what is wrong with the declaration
 
 	dueOnly bool // clients cannot send the type
 	maps    []declaredMap
+
+	admit   func(ctx *Context, tx TxInfo) error
+	migrate func(ctx *Context) error
+	from    string // the version that migrate starts from
 }
 
 // On returns a Handler that executes the messages of type typ with a function. M is a struct whose json tags name the
@@ -145,6 +149,8 @@ func (h Handlers) problem() error {
 	for i := range h {
 		if h[i].handle == nil && !h[i].dueOnly {
 			problems = append(problems, errors.New("a Handler was not made with On"))
+		} else if h[i].handle == nil {
+			problems = append(problems, h[i].err)
 		} else if h[i].err != nil {
 			problems = append(problems, fmt.Errorf("message type %q: %w", h[i].typ, h[i].err))
 		}

@@ -84,8 +84,8 @@ func (l Ledger) Genesis(ctx *Context, g *Genesis) error {
 	return ctx.Set([]byte(ledgerFeeKey), s.Fee.AppendShort(s.FeeTo[:]))
 }
 
-// Admit charges the fee. Without one it is [AdmitDefault].
-func (Ledger) Admit(ctx *Context, tx TxInfo) error {
+// chargeFee is the Ledger's admission check. Without a fee it is [AdmitDefault].
+func (Ledger) chargeFee(ctx *Context, tx TxInfo) error {
 	entry, charges, err := ctx.Get([]byte(ledgerFeeKey))
 	if err != nil || !charges {
 		return cmp.Or(err, AdmitDefault(ctx, tx))

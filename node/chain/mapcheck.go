@@ -290,7 +290,7 @@ func (m *Map[K, V]) changed(format string, args ...any) error {
 func (d mapDescription) changed(format string, args ...any) error {
 	cure := fmt.Sprintf("keep the old declaration, and list chain.MovedMap(%q, old, …) in chain.Uses", d.name+"-2")
 	if len(d.key) == 0 {
-		cure = "keep the old Value, give the new one another name, and fill it in Migrate"
+		cure = "keep the old Value, give the new one another name, and fill it with chain.OnMigrate"
 	}
 	return fmt.Errorf("%w: %s: %s: %s", ErrMapChanged, d.name, fmt.Sprintf(format, args...), cure)
 }

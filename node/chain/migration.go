@@ -254,7 +254,7 @@ type MigrationTrial struct {
 }
 
 // TryMigrations switches the state after a block to a version. It returns [ErrNoCode], [ErrMapChanged], or the
-// error of [Migrator].
+// error of the function of [OnMigrate].
 func (e *Executor) TryMigrations(ctx context.Context, from *State, version string) (*MigrationTrial, error) {
 	st, err := e.switched(ctx, from, version)
 	return &MigrationTrial{executor: e, State: st}, err

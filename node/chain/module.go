@@ -46,7 +46,7 @@ type Module interface {
 type ModuleMessageType struct {
 	Name string
 	// OfRole means that the module itself checks who may send the message. It must be the only one of its transaction,
-	// and no [Admitter] sees it.
+	// and it bypasses [OnAdmit].
 	OfRole bool
 	Decode func(f *Fields) (ModuleMessage, error)
 }

@@ -22,7 +22,7 @@ const (
 
 // Noop is the type of a message without fields that does nothing. A sender uses it to consume a nonce, which cancels
 // every other transaction with that nonce and unblocks the transactions with higher nonces. It goes through
-// [Admitter.Admit] like any other message, so it pays the application's fee.
+// [OnAdmit] like any other message, so it pays the application's fee.
 const Noop = "noop"
 
 // noopMessage is a decoded [Noop].

@@ -28,11 +28,20 @@ func (v versioned) Execute(ctx *Context, m Message) error {
 	return v.counter.Execute(ctx, m)
 }
 
-func (v versioned) Migrate(ctx *Context, from string) error {
-	if v.migrate != nil {
-		return v.migrate(ctx, from)
+// handlers registers the migration from each earlier version. The versions are a, b and c.
+func (v versioned) handlers() (h Handlers) {
+	for _, from := range []string{"a", "b"} {
+		if from >= v.version {
+			break
+		}
+		h = append(h, OnMigrate(from, func(ctx *Context) error {
+			if v.migrate != nil {
+				return v.migrate(ctx, from)
+			}
+			return ctx.Set([]byte("from"), []byte(from))
+		}))
 	}
-	return ctx.Set([]byte("from"), []byte(from))
+	return h
 }
 
 func version(v string) versioned { return versioned{counter: counter{v}} }

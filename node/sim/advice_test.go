@@ -250,7 +250,7 @@ func troublesOfPrograms() []trouble {
 		{
 			api.ReasonOtherProgram, "Install the same program everywhere", both,
 			restartWith(func(m *machine) { m.setMessage("only_on_"+m.id, "") }),
-			restartWith(func(m *machine) { m.apps = []chain.App{newApp(firstVersion)} }),
+			restartWith(func(m *machine) { m.apps = []chain.App{newApp(1)} }),
 		},
 		{
 			api.ReasonApplication, "Fix what the application needs", both,
@@ -316,7 +316,7 @@ func fixNondeterminism(p *payer, on []*machine) {
 
 // setMessage gives the program of a machine one further message, which stores a value.
 func (m *machine) setMessage(name, value string) {
-	a := newApp(firstVersion)
+	a := newApp(1)
 	a.Handlers = append(a.Handlers, chain.On(name, func(ctx *chain.Context, _ struct{}) error {
 		return ctx.Set([]byte(name), []byte(value))
 	}))

@@ -14,10 +14,10 @@ type app struct {
 	version string
 }
 
-var _ chain.Migrator = app{}
-
 // firstVersion is the version of the genesis block.
 const firstVersion = "sim-1"
+
+func versionName(number int) string { return fmt.Sprintf("sim-%d", number) }
 
 type note struct {
 	Text string `json:"text"`
@@ -26,8 +26,10 @@ type note struct {
 // entryBytes is the size of the entries that a note is stored in.
 const entryBytes = 1000
 
-func newApp(version string) app {
-	return app{version: version, Handlers: chain.Handlers{
+// newApp returns the version sim-N, which can follow any earlier version.
+func newApp(number int) app {
+	version := versionName(number)
+	a := app{version: version, Handlers: chain.Handlers{
 		chain.Transfers(),
 		chain.On("mark", func(ctx *chain.Context, _ struct{}) error { return ctx.Emit("marked", nil) }),
 		chain.On("note", func(ctx *chain.Context, n note) error {
@@ -39,13 +41,15 @@ func newApp(version string) app {
 			return nil
 		}),
 	}}
+	for earlier := 1; earlier < number; earlier++ {
+		from := versionName(earlier)
+		a.Handlers = append(a.Handlers, chain.OnMigrate(from, func(ctx *chain.Context) error {
+			return ctx.Set([]byte("version before "+version), []byte(from))
+		}))
+	}
+	return a
 }
 
 func (app) Name() string                                 { return "sim" }
 func (a app) CodeVersion() string                        { return a.version }
 func (app) Genesis(*chain.Context, *chain.Genesis) error { return nil }
-
-// Migrate implements chain.Migrator.
-func (a app) Migrate(ctx *chain.Context, from string) error {
-	return ctx.Set([]byte("version before "+a.version), []byte(from))
-}

@@ -192,7 +192,7 @@ func (c *cluster) version(upgrades int) chain.App {
 	if c.app != nil {
 		return c.app.Versions[upgrades]
 	}
-	a := newApp(fmt.Sprintf("sim-%d", upgrades+1))
+	a := newApp(upgrades + 1)
 	if c.plan.Dated {
 		return datedApp{a, &c.calendar}
 	}

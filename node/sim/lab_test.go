@@ -124,7 +124,7 @@ func inLabWith(t *testing.T, o Options, fund map[string]uint64, roundTrip time.D
 func (l *lab) install(m *machine) {
 	took := &atomic.Int64{}
 	l.work[m] = took
-	a := newApp(firstVersion)
+	a := newApp(1)
 	a.Handlers = append(a.Handlers, chain.On("work", func(*chain.Context, work) error {
 		if d := took.Load(); d > 0 {
 			<-time.After(time.Duration(d))

@@ -17,6 +17,7 @@ type App struct {
 func New() App {
 	return App{chain.Handlers{
 		chain.Uses(settings, ids, lots, orders),
+		chain.OnAdmit(admit),
 		chain.On("offer", offer),
 		chain.On("buy", buy),
 		chain.On("cancel", cancel),
@@ -51,8 +52,8 @@ func (App) Genesis(ctx *chain.Context, g *chain.Genesis) error {
 	return settings.Set(ctx, s)
 }
 
-// Admit runs before the messages of each transaction, and charges its fee.
-func (App) Admit(ctx *chain.Context, tx chain.TxInfo) error {
+// admit runs before the messages of each transaction, and charges its fee.
+func admit(ctx *chain.Context, tx chain.TxInfo) error {
 	s, err := settings.Get(ctx)
 	if err != nil || s.TxFee == 0 {
 		return cmp.Or(err, chain.AdmitDefault(ctx, tx))

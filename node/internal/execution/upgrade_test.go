@@ -15,21 +15,26 @@ import (
 	"github.com/baton-ha/baton/node/consensus/replication"
 )
 
-// nextLedger is a version of the ledger whose migration fails.
-type nextLedger struct {
-	chain.Ledger
-	migrations *int
-	hold       chan struct{} // if it is not nil, the migration ends when this is closed
+// nextLedger is a version of the ledger with a migration.
+type nextLedger struct{ chain.Handlers }
+
+func (nextLedger) Name() string                                 { return chain.Ledger{}.Name() }
+func (nextLedger) CodeVersion() string                          { return "next" }
+func (nextLedger) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+func migratingLedger(migrate func(*chain.Context) error) nextLedger {
+	return nextLedger{chain.Handlers{chain.Transfers(), chain.OnMigrate(chain.LedgerVersion, migrate)}}
 }
 
-func (nextLedger) CodeVersion() string { return "next" }
-
-func (l nextLedger) Migrate(*chain.Context, string) error {
-	*l.migrations++
-	if l.hold != nil {
-		<-l.hold
-	}
-	return errors.New("as asked")
+// failingLedger counts its migrations, which fail. If hold is not nil, they first wait until it is closed.
+func failingLedger(migrations *int, hold chan struct{}) nextLedger {
+	return migratingLedger(func(*chain.Context) error {
+		*migrations++
+		if hold != nil {
+			<-hold
+		}
+		return errors.New("as asked")
+	})
 }
 
 // upgradeBlock returns the state after a block with one upgrade message.
@@ -48,7 +53,7 @@ func upgradeWorld(t *testing.T) (w *world, proposed *chain.State, migrations *in
 	t.Helper()
 	w, migrations = newWorld(t), new(int)
 	var err error
-	if w.ex, err = chain.New(w.genesis, nextLedger{migrations: migrations}, chain.Ledger{}); err != nil {
+	if w.ex, err = chain.New(w.genesis, failingLedger(migrations, nil), chain.Ledger{}); err != nil {
 		t.Fatal(err)
 	}
 	_, st, err := w.ex.Genesis(nil)
@@ -100,7 +105,7 @@ func TestTrialThatDoesNotEnd(t *testing.T) {
 	w, hold := newWorld(t), make(chan struct{})
 	migrations := 0
 	var err error
-	if w.ex, err = chain.New(w.genesis, nextLedger{migrations: &migrations, hold: hold}, chain.Ledger{}); err != nil {
+	if w.ex, err = chain.New(w.genesis, failingLedger(&migrations, hold), chain.Ledger{}); err != nil {
 		t.Fatal(err)
 	}
 	_, st, err := w.ex.Genesis(nil)
@@ -127,8 +132,7 @@ func TestTrialThatDoesNotEnd(t *testing.T) {
 func TestTrialIsDeterministic(t *testing.T) {
 	w, migrations := newWorld(t), 0
 	var err error
-	if w.ex, err = chain.New(w.genesis, unstableLedger{nextLedger{migrations: &migrations}},
-		chain.Ledger{}); err != nil {
+	if w.ex, err = chain.New(w.genesis, unstableLedger(&migrations), chain.Ledger{}); err != nil {
 		t.Fatal(err)
 	}
 	_, st, err := w.ex.Genesis(nil)
@@ -150,12 +154,12 @@ func TestTrialIsDeterministic(t *testing.T) {
 	}
 }
 
-// unstableLedger is a version whose first migration has another result than the later ones.
-type unstableLedger struct{ nextLedger }
-
-func (l unstableLedger) Migrate(ctx *chain.Context, _ string) error {
-	*l.migrations++
-	return ctx.Set([]byte("n"), []byte{byte(min(*l.migrations, 2))})
+// unstableLedger returns a version whose first migration has another result than the later ones.
+func unstableLedger(migrations *int) nextLedger {
+	return migratingLedger(func(ctx *chain.Context) error {
+		*migrations++
+		return ctx.Set([]byte("n"), []byte{byte(min(*migrations, 2))})
+	})
 }
 
 // New nodes cannot execute the blocks before a switch. The chain is stalled until they have the state of the last old

@@ -1,0 +1,77 @@
+package chain
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+)
+
+// readHooks finds the functions that the App has registered with [OnAdmit] and [OnMigrate].
+func (c *appCode) readHooks() error {
+	admits := 0
+	c.migrateFrom = map[string]func(*Context) error{}
+	for _, h := range handlersOf(c.app) {
+		if h.admit != nil {
+			admits++
+		}
+		if h.migrate == nil {
+			continue
+		}
+		if _, twice := c.migrateFrom[h.from]; twice {
+			return fmt.Errorf("OnMigrate is registered twice for version %s", h.from)
+		}
+		if h.from == c.app.CodeVersion() {
+			return fmt.Errorf("OnMigrate names this version, %s: it must name the previous version", h.from)
+		}
+		c.migrateFrom[h.from] = h.migrate
+	}
+	if admits > 1 {
+		return errors.New("OnAdmit is registered twice: combine the checks in one function")
+	}
+	c.admit = admitOf(c.app)
+	return checkMethods(c.app)
+}
+
+// checkMethods returns an error if an App has a method that looks like a hook but would never be called. Optional
+// interfaces are found by type assertion, so the compiler cannot report these mistakes.
+func checkMethods(app App) error {
+	if renamed, ok := app.(otherVersion); ok {
+		return checkMethods(renamed.App)
+	}
+	passed := reflect.TypeOf(app)
+	pointer := passed
+	if passed.Kind() != reflect.Pointer {
+		pointer = reflect.PointerTo(passed)
+	}
+	var problems []error
+	if _, ok := pointer.MethodByName("Admit"); ok {
+		problems = append(problems, errors.New(
+			"the method Admit is never called: make it a function, and add chain.OnAdmit(admit) to the Handlers"))
+	}
+	if _, ok := pointer.MethodByName("Migrate"); ok {
+		problems = append(problems, errors.New("the method Migrate is never called: make it a function, and add "+
+			"chain.OnMigrate(previousVersion, migrate) to the Handlers"))
+	}
+	callable := optionalMethods(passed)
+	for i, m := range optionalMethods(pointer) {
+		if m.Name != callable[i].Name {
+			problems = append(problems, fmt.Errorf("the method %s is never called, because it has a pointer receiver "+
+				"and the application is passed as a value: give it a value receiver", m.Name))
+		}
+	}
+	return errors.Join(problems...)
+}
+
+// optionalMethods looks up the methods of the optional interfaces of an App, including node.Worker and the command
+// line's Commander. A method that t lacks has an empty name. The names are constants because MethodByName with a
+// variable makes the linker keep every exported method in the program.
+func optionalMethods(t reflect.Type) []reflect.Method {
+	found := func(m reflect.Method, _ bool) reflect.Method { return m }
+	return []reflect.Method{
+		found(t.MethodByName("Query")), found(t.MethodByName("QueryTypes")),
+		found(t.MethodByName("Fetch")), found(t.MethodByName("CheckAnswer")),
+		found(t.MethodByName("Index")), found(t.MethodByName("IndexSchema")),
+		found(t.MethodByName("Messages")), found(t.MethodByName("EventTypes")),
+		found(t.MethodByName("Work")), found(t.MethodByName("Commands")),
+	}
+}
