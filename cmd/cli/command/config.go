@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
+	"github.com/baton-ha/baton/cmd/cli/internal/operator"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/settings"
@@ -102,27 +103,51 @@ func (p *Program) explainKey(err error) error {
 }
 
 func newConfigSetCmd(p *Program) *cobra.Command {
-	var file string
-	var force bool
+	var (
+		file   string
+		opts   operator.SetOptions
+		asJSON bool
+	)
 	cmd := &cobra.Command{
 		Use: "set KEY VALUE [KEY VALUE]...", Short: "Change settings in a config file",
 		Long: "set changes all the keys or none. It refuses a result that is not valid, or with which the node\n" +
 			"could not start or would miss its data. Texts and durations need no quotes, a list of texts may be\n" +
-			"separated by commas, and all other values are JSON.",
+			"separated by commas, and all other values are JSON.\n\n" +
+			"set lists the keys that changed, and which of them need a restart. If the file already contains the\n" +
+			"values, set leaves it untouched and succeeds.",
 		Example: "  baton config set retention.blocks 100000 retention.receipts 168h",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || len(args)%2 != 0 {
 				return errors.New("want a key and its value, such as log.level debug, or several such pairs")
 			}
-			warnings, err := p.SetConfig(cmd.Context(), file, args, force)
+			change, err := p.SetConfig(cmd.Context(), file, args, opts)
 			if err != nil {
 				return fmt.Errorf("%s is not changed: %w", file, p.explainKey(err))
 			}
-			return output.Text(cmd, "%s is changed; a running node reads it at `%s reload`\n%s", file, p.Name,
-				output.Lines("warning: ", warnings))
+			return output.Result(cmd, asJSON, change, "%s %s\n%s", file, p.changeText(change, opts.DryRun),
+				output.Lines("warning: ", change.Warnings))
 		},
 	}
 	addConfig(cmd, &file)
-	cmd.Flags().BoolVar(&force, "force", false, "check only the values, because the machine is not prepared yet")
+	flagset.AddJSON(cmd, &asJSON)
+	cmd.Flags().BoolVar(&opts.Force, "force", false, "check only the values, because the machine is not prepared yet")
+	cmd.Flags().BoolVar(&opts.DryRun, "dry-run", false,
+		"report the changes without making them; does not test the service's access to files and ports")
 	return cmd
+}
+
+// changeText describes the result of `config set`. It follows the name of the file.
+func (p *Program) changeText(change *operator.ConfigChange, dryRun bool) string {
+	if len(change.Changed) == 0 {
+		return "already contains these values"
+	}
+	keys := strings.Join(change.Changed, ", ")
+	text := fmt.Sprintf("is changed: %s; a running node reads it at `%s reload`", keys, p.Name)
+	if dryRun {
+		text = "would change: " + keys
+	}
+	if len(change.Restart) > 0 {
+		text += "; needs a restart: " + strings.Join(change.Restart, ", ")
+	}
+	return text
 }

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -29,6 +30,28 @@ func TestConfigGetAndSet(t *testing.T) {
 	clitest.MustHave(t, good(t, config("set", "log.level", "warn")...), "BATON_LOG_LEVEL overrides log.level")
 	clitest.MustHave(t, good(t, config("check", "--local")...), "BATON_LOG_LEVEL overrides log.level",
 		"BATON_LOGLEVEL matches no key")
+}
+
+func TestConfigSetReportsChanges(t *testing.T) {
+	_, conf := cluster(t)
+	set := []string{"config", "set", "--config", conf, "log.level", "warn", "scrub.interval", "48h", "lead", "any"}
+	for _, step := range []struct {
+		flag, want string
+		rewritten  bool
+	}{
+		{"--dry-run", "would change: log.level, scrub.interval; needs a restart: scrub.interval", false},
+		{"--json", `"changed": [ "log.level", "scrub.interval" ], "restart": [ "scrub.interval" ]`, true},
+		{"--json", `"changed": [], "restart": []`, false},
+		{"--dry-run", "already contains these values", false},
+	} {
+		before, errBefore := os.Stat(conf)
+		clitest.MustHave(t, words(good(t, append(set, step.flag)...)), step.want)
+		after, errAfter := os.Stat(conf)
+		if err := errors.Join(errBefore, errAfter); err != nil || os.SameFile(before, after) == step.rewritten {
+			t.Errorf("%+v: wrong decision to rewrite the file, or error %v", step, err)
+		}
+	}
+	clitest.MustHave(t, refused(t, "config", "set", "--config", conf, "--dry-run", "api.auth", "absent"), "absent")
 }
 
 func TestNoOutputHasTheSecretOfAURL(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -83,45 +84,83 @@ func (b *Binary) configWarnings(n *config.Node) []string {
 	return warnings
 }
 
-// SetConfig changes several keys of a config file, or none of them. pairs has each key followed by its value, as
-// [config.Config.Set] takes them. Without force, SetConfig also refuses a result with which the node could not start on
-// this machine. The warnings name the environment variables that override the changed keys.
-func (b *Binary) SetConfig(ctx context.Context, file string, pairs []string, force bool,
-) (warnings []string, err error) {
-	var next *config.Config
+// SetOptions are the options of [Binary.SetConfig].
+type SetOptions struct {
+	// Force validates only the values, and not whether the node could start with them on this machine.
+	Force bool
+	// DryRun reports the changes without making them.
+	DryRun bool
+}
+
+// ConfigChange is the result of [Binary.SetConfig].
+type ConfigChange struct {
+	// Changed lists the keys whose values differ from those that the file contained before.
+	Changed []string `json:"changed"`
+	// Restart lists the changed keys that a reload never applies.
+	Restart []string `json:"restart"`
+	// Warnings name the environment variables that override the given keys.
+	Warnings []string `json:"warnings"`
+}
+
+// errKeepFile ends a successful edit without writing the file.
+var errKeepFile = errors.New("keep the file")
+
+// SetConfig changes several keys of a config file, or none of them. pairs contains each key followed by its value, in
+// the form that [config.Config.Set] takes. The file is not rewritten if it already contains these values.
+func (b *Binary) SetConfig(ctx context.Context, file string, pairs []string, opts SetOptions) (*ConfigChange, error) {
+	result := &ConfigChange{Changed: []string{}, Restart: []string{}, Warnings: []string{}}
 	old, _ := b.Load(file) // nil for a file that is to be corrected
 	change := func(c *config.Config) (err error) {
+		before := c.Values()
 		for pair := range slices.Chunk(pairs, 2) {
 			err = errors.Join(err, c.Set(pair[0], pair[1]))
 		}
+		result.compare(before, c.Values())
 		return err
 	}
-	check := func(c *config.Config) error {
-		next = c
-		if force {
-			return nil
+	check := func(next *config.Config) error {
+		for _, v := range b.Variables(next) {
+			if v.Key != "" && slices.Contains(pairs, v.Key) {
+				result.Warnings = append(result.Warnings, v.String())
+			}
 		}
-		return b.checkChange(ctx, file, old, c)
+		if !opts.Force {
+			if err := b.checkChange(ctx, file, old, next, opts.DryRun); err != nil {
+				return err
+			}
+		}
+		if opts.DryRun || len(result.Changed) == 0 {
+			return errKeepFile
+		}
+		return nil
 	}
-	if err := b.Edit(file, change, check); err != nil {
+	if err := b.Edit(file, change, check); err != nil && !errors.Is(err, errKeepFile) {
 		return nil, err
 	}
-	for _, v := range b.Variables(next) {
-		if v.Key != "" && slices.Contains(pairs, v.Key) {
-			warnings = append(warnings, v.String())
+	return result, nil
+}
+
+// compare records the differences between two results of [config.Config.Values].
+func (c *ConfigChange) compare(before, after map[string]string) {
+	for _, key := range slices.Sorted(maps.Keys(after)) {
+		if before[key] == after[key] {
+			continue
+		}
+		c.Changed = append(c.Changed, key)
+		if !slices.Contains(config.Reloadable(), key) {
+			c.Restart = append(c.Restart, key)
 		}
 	}
-	return warnings, nil
 }
 
 // checkChange returns an error if the node could not start with the config next, or would leave its files behind. old
-// may be nil.
-func (b *Binary) checkChange(ctx context.Context, file string, old, next *config.Config) error {
+// may be nil. A dry run skips the access check, because that check changes the owner of new key files.
+func (b *Binary) checkChange(ctx context.Context, file string, old, next *config.Config, dryRun bool) error {
 	if _, err := b.openFiles(file, next); err != nil {
 		return err
 	}
 	var errs []error
-	if next.Service().Unit != "" { // other files may be for another machine
+	if next.Service().Unit != "" && !dryRun { // other files may be for another machine
 		_, err := host.CheckAccess(ctx, b.Name, file, next, "")
 		errs = append(errs, err)
 	}
