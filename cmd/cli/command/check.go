@@ -7,52 +7,88 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/operator"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 )
 
+// nodeCheck is the command `check`. Either stop or voter contains the id of a node.
+type nodeCheck struct {
+	admin       adminFlags
+	stop, voter string
+	wait        time.Duration
+}
+
 func newCheckCmd(p *Program) *cobra.Command {
-	var (
-		admin adminFlags
-		id    string
-		wait  time.Duration
-	)
+	var c nodeCheck
 	cmd := &cobra.Command{
-		Use: "check --stop ID", Short: "Check whether a node may be stopped now", Args: cobra.NoArgs,
-		Long: "check asks all members, and succeeds if the chain goes on without the node ID: there is a leader,\n" +
-			"and a majority of the voters besides ID answers, has caught up and can store blocks. A full disk,\n" +
-			"or missing code, does not count against the others if ID has that problem too. check changes\n" +
+		Use: "check (--stop ID | --voter ID)", Short: "Check whether a node may be stopped, or is a healthy voter",
+		Args: cobra.NoArgs,
+		Long: "check --stop asks all members, and succeeds if the chain continues without the node ID: there is a\n" +
+			"leader, and a majority of the voters besides ID responds, has caught up and can store blocks. A full\n" +
+			"disk, or missing code, does not count against the others if ID has that problem too. check changes\n" +
 			"nothing, so two operators who check at the same time may both get a yes. Check and stop one\n" +
-			"machine after the other: in Ansible, with serial: 1.",
-		Example: "  baton check --stop node2 --wait 5m",
+			"machine after the other: in Ansible, with serial: 1.\n\n" +
+			"check --voter succeeds if there is a leader, and ID is a voter that has caught up and can store\n" +
+			"blocks. Use it after starting a node. Unlike `baton status --wait`, it ignores the other nodes, and\n" +
+			"warnings that do not affect the vote, such as a failed backup or an expiring certificate.",
+		Example: "  baton check --stop node2 --wait 5m\n  baton check --voter node2 --wait 5m",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := admin.AwaitSafe(cmd.Context(), wait, func(c *api.Cluster) error { return health.MayStop(c, id) })
-			if admin.asJSON && c != nil {
-				answer := map[string]any{"id": id, "may_stop": err == nil}
-				if err != nil {
-					answer["reason"] = err.Error()
-				}
-				err = errors.Join(err, output.JSON(cmd, answer))
+			switch {
+			case (c.stop == "") == (c.voter == ""):
+				return errors.New("name a node with either --stop or --voter")
+			case c.stop != "":
+				return c.checkStop(cmd)
 			}
-			if err != nil {
-				return fmt.Errorf("do not stop %s now: %w", id, err)
-			}
-			if admin.asJSON {
-				return nil
-			}
-			m, _ := operator.MemberOf(c, id)
-			left := health.CountVoters(c)
-			if m.Voter && m.Alive && !m.Empty {
-				left.Silent = append(left.Silent, m)
-			}
-			return output.Text(cmd, "%s may stop; then: %v\n", health.Name(m.ID, m.Addr), left)
+			return c.checkVoter(cmd)
 		},
 	}
-	admin.add(cmd, p)
-	flagset.RequireString(cmd, &id, "stop", "id of the node (required)")
-	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for a yes")
+	c.admin.add(cmd, p)
+	cmd.Flags().StringVar(&c.stop, "stop", "", "id of the node that you want to stop")
+	cmd.Flags().StringVar(&c.voter, "voter", "", "id of the node that should be a healthy voter")
+	cmd.Flags().DurationVar(&c.wait, "wait", 0, "how long to wait for a yes")
 	return cmd
+}
+
+// await waits until test accepts the node id. With --json it prints the outcome in the given field, unless no member
+// has responded.
+func (c *nodeCheck) await(cmd *cobra.Command, id, field string, test func(*api.Cluster, string) error,
+) (*api.Cluster, error) {
+	view, err := c.admin.AwaitSafe(cmd.Context(), c.wait, func(view *api.Cluster) error { return test(view, id) })
+	if c.admin.asJSON && view != nil {
+		result := map[string]any{"id": id, field: err == nil}
+		if err != nil {
+			result["reason"] = err.Error()
+		}
+		err = errors.Join(err, output.JSON(cmd, result))
+	}
+	return view, err
+}
+
+func (c *nodeCheck) checkStop(cmd *cobra.Command) error {
+	view, err := c.await(cmd, c.stop, "may_stop", health.MayStop)
+	if err != nil {
+		return fmt.Errorf("do not stop %s now: %w", c.stop, err)
+	}
+	if c.admin.asJSON {
+		return nil
+	}
+	m, _ := operator.MemberOf(view, c.stop)
+	left := health.CountVoters(view)
+	if m.Voter && m.Alive && !m.Empty {
+		left.Silent = append(left.Silent, m)
+	}
+	return output.Text(cmd, "%s may stop; then: %v\n", health.Name(m.ID, m.Addr), left)
+}
+
+func (c *nodeCheck) checkVoter(cmd *cobra.Command) error {
+	view, err := c.await(cmd, c.voter, "healthy_voter", health.HealthyVoter)
+	if err != nil {
+		return fmt.Errorf("%s is not a healthy voter: %w", c.voter, err)
+	}
+	if c.admin.asJSON {
+		return nil
+	}
+	return output.Text(cmd, "%s is a healthy voter: %v\n", c.voter, health.CountVoters(view))
 }

@@ -67,6 +67,8 @@ func TestOperatorsCommands(t *testing.T) {
 	clitest.MustHave(t, refused(t, on(2, "reinit")...), "stop the node first")
 	stop(2)
 	until(t, on(0, "status"), "WARNING: 2 of 3 voters, no more may fail. Silent: node3 ("+hosts[2], "exit 1")
+	until(t, on(0, "check --voter node2 --json"), `"healthy_voter": true`, "exit 0")
+	until(t, on(0, "check --voter node3"), "node3 is not a healthy voter", "does not answer", "exit 1")
 	until(t, on(0, "check --stop node2"), "do not stop node2", "node3 ("+hosts[2]+":7000) does not answer", "exit 1")
 	until(t, on(1, "member leave"), "no majority", "does not answer", "exit 1")
 	if err := replace(confs[2], `"performance": 1`, `"performance": 2`); err != nil {

@@ -2,6 +2,7 @@ package health
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -332,6 +333,28 @@ func BackupText(c *api.Cluster) string {
 	age := time.Duration(max(c.Time-newest.Time, 0)) * time.Millisecond
 	return fmt.Sprintf("the newest backup is %s old, and has %v; later blocks at risk: %d", Length(age), newest,
 		max(c.Height, newest.Height)-newest.Height)
+}
+
+// HealthyVoter returns nil if the cluster has a leader, and the member id is a voter that has caught up and can store
+// the next block. It ignores the other members, and warnings that do not affect the vote, such as a failed backup.
+func HealthyVoter(c *api.Cluster, id string) error {
+	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
+	switch {
+	case c.Leader == "":
+		verdict := Judge(c)
+		return fmt.Errorf("%s. %s", verdict.Text, verdict.Next)
+	case i < 0:
+		return fmt.Errorf("it is not a member; the members are %s", names(c.Members))
+	case c.Members[i].Held:
+		return errors.New("it has left, and has no vote until `baton member promote`")
+	}
+	if why := unfit(c.Members[i]); why != "" {
+		return errors.New("it " + why)
+	}
+	if !c.Members[i].Voter {
+		return errors.New("it is still a learner")
+	}
+	return nil
 }
 
 // MayStop returns nil if the chain is no worse off while the member id is stopped. The error names the voters that are

@@ -239,3 +239,31 @@ func TestOutdatedKeys(t *testing.T) {
 		}
 	}
 }
+
+func TestHealthyVoter(t *testing.T) {
+	for _, test := range []struct {
+		change func(*api.Cluster)
+		want   string // part of the error for n3, or "" for none
+	}{
+		{func(*api.Cluster) {}, ""},
+		{func(c *api.Cluster) { kill(c, 4) }, ""},
+		{func(c *api.Cluster) { ail(c, 1, api.ReasonDiskFull) }, ""},
+		{func(c *api.Cluster) { ail(c, 2, api.ReasonBackup); ail(c, 2, api.ReasonCertificate) }, ""},
+		{func(c *api.Cluster) { ail(c, 2, api.ReasonDiskFailing) }, "disk_failing"},
+		{func(c *api.Cluster) { kill(c, 2) }, "does not answer"},
+		{func(c *api.Cluster) { c.Members[2].Starting = true }, "has just started"},
+		{func(c *api.Cluster) { c.Members[2].Ready = false }, "has not caught up"},
+		{func(c *api.Cluster) { c.Members[2].Voter = false }, "learner"},
+		{func(c *api.Cluster) { c.Members[2].Voter, c.Members[2].Held = false, true }, "member promote"},
+		{func(c *api.Cluster) { c.Members = c.Members[:2] }, "not a member"},
+		{func(c *api.Cluster) { c.Leader = "" }, "NO LEADER"},
+		{func(c *api.Cluster) { c.Leader, c.ConfigVersion = "", 0 }, "NO CLUSTER"},
+	} {
+		c := five()
+		test.change(c)
+		err := HealthyVoter(c, "n3")
+		if (err == nil) != (test.want == "") || !strings.Contains(fmt.Sprint(err), test.want) {
+			t.Errorf("got %v, want %q", err, test.want)
+		}
+	}
+}
