@@ -170,6 +170,7 @@ func (n *Node) selfStatus() api.NodeReport {
 	r.Backup = n.backups.Newest()
 	r.FreeBytes = n.health.FreeBytes()
 	r.LeadsLast = n.cfg.LeadLast
+	r.PendingRestart = n.base.PendingRestart()
 	if r.Speed, r.YieldedMs = n.speed.Report(); n.health.Impaired() {
 		r.Speed = api.Speed{}
 	}

@@ -28,6 +28,8 @@ type Cluster struct {
 	Verdict Verdict `json:"verdict"`
 	// Problems are those of the answering node, which need not be a member.
 	Problems []Problem `json:"problems,omitempty"`
+	// PendingRestart is [NodeReport.PendingRestart] of the answering node, if it is a replica.
+	PendingRestart []string `json:"pending_restart,omitempty"`
 	// LeaderlessMs is for how long the node has had no leader, 0 while it has one.
 	LeaderlessMs int64 `json:"leaderless_ms,omitempty"`
 	// PausedUntil is the end of a pause of the automatic changes of the members, and RecoveredAt when a recovery
@@ -109,6 +111,9 @@ type NodeReport struct {
 	YieldedMs int64 `json:"yielded_ms,omitempty"`
 	// LeadsLast is true if the node leads only while no healthy one can.
 	LeadsLast bool `json:"leads_last,omitempty"`
+	// PendingRestart lists the changed config keys that take effect at the node's next restart. It also contains
+	// "program" if the node's executable has been replaced.
+	PendingRestart []string `json:"pending_restart,omitempty"`
 }
 
 // Speed has the recent measurements of a node, in microseconds. 0 means unknown.

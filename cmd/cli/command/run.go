@@ -248,7 +248,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	var reports sync.WaitGroup
 	defer reports.Wait()
 	reports.Go(func() { p.report(ctx, parent, n) })
-	reports.Go(func() { reloads.onSignal(ctx, hangups) })
+	reports.Go(func() { reloads.run(ctx, hangups) })
 	err = n.Run(ctx)
 	ended(err)
 	if restarts(parent, err) {

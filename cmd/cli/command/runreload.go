@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"sync"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -43,16 +44,24 @@ func (r *reloader) reload(context.Context) (api.Reloaded, error) {
 	return done, nil
 }
 
-// onSignal reloads for each SIGHUP and each request of the supervisor, until ctx ends. The results are only logged.
-func (r *reloader) onSignal(ctx context.Context, hangups <-chan os.Signal) {
+// run reloads for each SIGHUP and each request of the supervisor, until ctx ends. The results are only logged. In
+// between, it keeps the node's report of a pending restart up to date.
+func (r *reloader) run(ctx context.Context, hangups <-chan os.Signal) {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
 	for {
 		select {
 		case <-hangups:
+			_, _ = r.reload(ctx)
 		case <-r.parent.Reloads():
+			_, _ = r.reload(ctx)
+		case <-tick.C:
+			r.mu.Lock()
+			r.settings.ReportPending(r.server)
+			r.mu.Unlock()
 		case <-ctx.Done():
 			return
 		}
-		_, _ = r.reload(ctx)
 	}
 }
 

@@ -32,7 +32,8 @@ func newStatusCmd(p *Program) *cobra.Command {
 		Use: "status [--config FILE | --api URL]", Short: "Show the state of the cluster", Args: cobra.NoArgs,
 		Long: "status prints a verdict, the next step, and one line for each node, as one node sees the cluster.\n" +
 			"A star marks the leader. LAG is the number of blocks that a node is behind the leader, HEARD the\n" +
-			"age of its last report, and RTT the round trip of that report.\n\n" +
+			"age of its last report, and RTT the round trip of that report. A note names each node that needs a\n" +
+			"restart because its config file or its program has changed; this does not affect the verdict.\n\n" +
 			"The exit status is 0 if all is well, 1 if the chain works and something needs attention, and 2\n" +
 			"if transactions do not become final or no node answers. A wrong flag or config gives no verdict,\n" +
 			"and the exit status 1 as with all commands.",

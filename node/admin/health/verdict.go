@@ -264,6 +264,7 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 	all := c.Members
 	if !slices.ContainsFunc(all, func(m api.ClusterMember) bool { return m.ID == c.Node }) {
 		self := api.ClusterMember{ID: c.Node, Voter: true, NodeReport: api.NodeReport{Problems: c.Problems}}
+		self.PendingRestart = c.PendingRestart
 		all = append(slices.Clip(all), self) // a replica
 	}
 	var facts []string
@@ -298,6 +299,7 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 	for _, p := range problems {
 		notes = append(notes, p.Text)
 	}
+	facts = append(facts, pendingRestarts(all)...)
 	for _, id := range c.Invited {
 		facts = append(facts, id+" is invited, and has not joined yet")
 	}
@@ -316,6 +318,17 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 		facts = append(facts, text)
 	}
 	return append(notes, facts...), problems
+}
+
+// pendingRestarts returns a note for each member that needs a restart. These notes do not change the verdict, because
+// every rolling change passes through that state.
+func pendingRestarts(members []api.ClusterMember) (notes []string) {
+	for _, m := range members {
+		if Fresh(m) && len(m.PendingRestart) > 0 {
+			notes = append(notes, Name(m.ID, m.Addr)+" needs a restart: "+strings.Join(m.PendingRestart, ", "))
+		}
+	}
+	return notes
 }
 
 // BackupText describes the newest backup that a member knows of, and what the loss of all machines would cost. It

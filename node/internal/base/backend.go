@@ -144,6 +144,17 @@ func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error) 
 	return out, nil
 }
 
+// SetPendingRestart sets what the node reports as [api.NodeReport.PendingRestart].
+func (b *Backend) SetPendingRestart(changes []string) { b.base.pendingRestart.Store(&changes) }
+
+// PendingRestart returns the last argument of [Backend.SetPendingRestart].
+func (b *Base) PendingRestart() []string {
+	if changes := b.pendingRestart.Load(); changes != nil {
+		return *changes
+	}
+	return nil
+}
+
 // SetRateLimit changes how many requests a second the API accepts from one client, see server.Config.
 func (b *Backend) SetRateLimit(perSecond, burst int) { b.base.server.SetRateLimit(perSecond, burst) }
 

@@ -68,6 +68,8 @@ type Base struct {
 	admin     *server.Admin
 	services  []Service
 
+	pendingRestart atomic.Pointer[[]string]
+
 	cfg   *Config
 	files Files
 

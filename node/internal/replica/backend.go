@@ -221,6 +221,7 @@ func (r *Replica) Cluster() api.Cluster {
 		out.Members[i] = m
 	}
 	out.Problems = r.base.Monitor.Problems()
+	out.PendingRestart = r.base.PendingRestart()
 	out.Verdict = health.Judge(&out)
 	return out
 }

@@ -24,6 +24,7 @@ type Node interface {
 	SetRateLimit(perSecond, burst int)
 	SetTokens(tokens settings.Tokens)
 	SetCertificate(cert tls.Certificate) error
+	SetPendingRestart(changes []string)
 }
 
 // Log is the log of the node's process. It is the processLog of cmd/cli/command.
@@ -39,11 +40,15 @@ type Reloader struct {
 	log    Log
 	values map[string]string // by key; those that need a restart keep their old values
 	files  config.Node       // as at the start, except for GossipKeys, Tokens and TLS
+
+	pending pending
 }
 
 // New returns the reloader of a node that was started with files, which were read from the config file at path.
 func New(b *operator.Binary, path string, files *config.Node, log Log) *Reloader {
-	return &Reloader{binary: b, file: path, log: log, values: files.Config.Values(), files: *files}
+	return &Reloader{
+		binary: b, file: path, log: log, values: files.Config.Values(), files: *files, pending: newPending(),
+	}
 }
 
 // Apply reads the node's files again, and applies the changed settings to the running node n. It returns the applied
@@ -92,6 +97,8 @@ func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
 	}
 	slices.Sort(d.taken)
 	done := api.Reloaded{Changed: d.taken, Restart: append([]string{}, slices.Sorted(maps.Keys(d.open))...)}
+	r.recordReload(done.Restart, d.next)
+	r.ReportPending(n)
 	for _, v := range r.binary.Variables(c) {
 		if v.Key != "" {
 			done.Overridden = append(done.Overridden, v.Name)

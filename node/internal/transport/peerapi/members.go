@@ -126,6 +126,9 @@ func decodeStatus(b []byte) (s api.NodeReport, err error) {
 	if len(s.CodeVersions) == 0 {
 		s.CodeVersions = nil
 	}
+	if len(s.PendingRestart) == 0 {
+		s.PendingRestart = nil
+	}
 	if len(s.Fingerprints) == 0 {
 		s.Fingerprints = nil
 	}

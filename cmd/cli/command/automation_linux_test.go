@@ -1,0 +1,46 @@
+package command
+
+import (
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
+	"github.com/baton-ha/baton/cmd/cli/internal/operator"
+)
+
+func TestStatusShowsPendingRestart(t *testing.T) {
+	s := newSite(t, 1)
+	s.start()
+	until(t, s.on(0, "status"), "OK: ")
+	awaitPending := func(want ...string) {
+		t.Helper()
+		eventually(t, "the pending restart is reported", func() bool {
+			var r operator.Report
+			_, out, _ := baton(t, s.on(0, "status --json")...)
+			clitest.ReadJSON(t, out, &r)
+			return len(r.Nodes) == 1 && slices.Equal(r.Nodes[0].PendingRestart, want)
+		})
+	}
+
+	// No reload is needed to notice the change, and none happens.
+	s.set(0, "log.level", "warn", "retention.blocks", "5000")
+	awaitPending("retention.blocks")
+	until(t, s.on(0, "status"), "OK: ", "needs a restart: retention.blocks", "exit 0")
+	clitest.MustHave(t, s.good(s.on(0, "reload")...), "changed: log.level")
+	s.set(0, "retention.blocks", "0")
+	awaitPending()
+
+	// A reload also compares the contents of files.
+	s.good("key", "new", "--out", s.file(0, "keys/app.json"))
+	s.set(0, "keys.app", "keys/app.json")
+	awaitPending("keys.app")
+	s.stop()
+	s.start()
+	until(t, s.on(0, "reload"), "nothing changed")
+	awaitPending()
+	s.must(os.Remove(s.file(0, "keys/app.json")))
+	s.good("key", "new", "--out", s.file(0, "keys/app.json"))
+	s.good(s.on(0, "reload")...)
+	awaitPending("keys.app")
+}

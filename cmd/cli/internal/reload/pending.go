@@ -1,0 +1,64 @@
+package reload
+
+import (
+	"io/fs"
+	"os"
+	"slices"
+
+	"github.com/baton-ha/baton/config"
+)
+
+// pending tracks the changes on disk that only a restart applies.
+type pending struct {
+	executable string
+	program    fs.FileInfo // the executable at startup; nil if unknown
+	config     fs.FileInfo // the config file when values was read
+	values     map[string]string
+	// unapplied lists the keys that the last reload could not apply. contents lists those of them for which only the
+	// contents of a file have changed, such as keys.node.
+	unapplied, contents []string
+}
+
+func newPending() (p pending) {
+	p.executable, _ = os.Executable() // without it, a new program goes unnoticed
+	p.program, _ = os.Stat(p.executable)
+	return p
+}
+
+// recordReload remembers the keys that a reload could not apply, and the config values that it read.
+func (r *Reloader) recordReload(unapplied []string, values map[string]string) {
+	p := &r.pending
+	p.values = values
+	p.unapplied = unapplied
+	p.contents = slices.DeleteFunc(slices.Clone(unapplied), func(key string) bool {
+		return r.values[key] != values[key]
+	})
+}
+
+// ReportPending tells n which changes to its config file and its executable need a restart. It applies nothing, and is
+// cheap enough to call every second. Only [Reloader.Apply] notices a replaced key file, because decryption is slow.
+func (r *Reloader) ReportPending(n Node) {
+	p := &r.pending
+	if info, err := os.Stat(r.file); err == nil && !unchanged(p.config, info) {
+		p.config = info
+		if c, err := r.binary.Load(r.file); err == nil { // a restart would not apply an invalid file either
+			p.values = c.Values()
+		}
+	}
+	changes := slices.Clone(p.contents)
+	for key, value := range p.values {
+		if value != r.values[key] && (slices.Contains(p.unapplied, key) || !slices.Contains(config.Reloadable(), key)) {
+			changes = append(changes, key)
+		}
+	}
+	if info, err := os.Stat(p.executable); err == nil && p.program != nil && !unchanged(p.program, info) {
+		changes = append(changes, "program")
+	}
+	slices.Sort(changes)
+	n.SetPendingRestart(slices.Compact(changes))
+}
+
+// unchanged reports whether a file has been neither replaced nor modified. before may be nil.
+func unchanged(before, now fs.FileInfo) bool {
+	return os.SameFile(before, now) && before.ModTime().Equal(now.ModTime()) && before.Size() == now.Size()
+}
