@@ -51,19 +51,25 @@ func (c *Config) PermitBootstrap() error {
 	if c.InitialMembers()[0] != c.ID {
 		return nil
 	}
-	if r, err := blockstore.OpenReader(c.disk(), c.DataDir); err == nil {
-		hs, _ := driver.DecodeState(r.Election()) // it may have none
-		if tip, _ := r.Tip(); tip > 0 || hs.Cfg.Version.Ver > 0 {
-			return errors.Join(fmt.Errorf("%w: it is in %s", ErrChainExists, c.DataDir), r.Close())
-		}
-		if err := r.Close(); err != nil {
-			return err
-		}
+	if c.HasChain() {
+		return fmt.Errorf("%w: it is in %s", ErrChainExists, c.DataDir)
 	}
 	if why := c.whyNoBootstrap(blockstore.ImportNone); why != "" {
 		return fmt.Errorf("%w: %s", ErrChainExists, why)
 	}
 	return c.writePermission()
+}
+
+// HasChain reports whether the data directory of a stopped node contains a block or a cluster configuration.
+func (c *Config) HasChain() bool {
+	r, err := blockstore.OpenReader(c.disk(), c.DataDir)
+	if err != nil {
+		return false
+	}
+	defer r.Close()                           //nolint:errcheck // only read from
+	hs, _ := driver.DecodeState(r.Election()) // it may have none
+	tip, _ := r.Tip()
+	return tip > 0 || hs.Cfg.Version.Ver > 0
 }
 
 func (c *Config) permissionFile() string { return filepath.Join(c.DataDir, blockstore.PermissionFile) }

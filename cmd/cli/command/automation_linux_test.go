@@ -44,3 +44,24 @@ func TestStatusShowsPendingRestart(t *testing.T) {
 	s.good(s.on(0, "reload")...)
 	awaitPending("keys.app")
 }
+
+func TestRepeatedBootstrapAndAdd(t *testing.T) {
+	s := newSite(t, 1)
+	s.start()
+	s.pay()
+	s.backUp(0) // a backup forbids a bootstrap, but must not turn a repetition into an error
+	clitest.MustHave(t, s.good(s.on(0, "bootstrap --json")...), `"changed": false`)
+
+	host, out := ownHost(), s.file(1, "")
+	add := s.on(0, "member add --json --id node2 --host "+host+" --out "+out)
+	until(t, add, `"changed": true`, "exit 0")
+	key := s.good("key", "show", "--key", s.file(1, "keys/node.json"))
+	until(t, add, `"changed": false`, "exit 0")
+	clitest.MustHave(t, s.good(s.on(0, "member list")...), "invited, not joined yet  key "+key)
+	until(t, s.on(0, "member add --id node2 --host "+ownHost()+" --out "+out), "not empty", "exit 1")
+
+	s.startNode(1)
+	until(t, s.on(0, "member add --id node2 --host "+host+" --out "+out), "already been added", "exit 0")
+	until(t, s.on(0, "member add --id node2 --host "+ownHost()+" --out "+out), "is a member at", "exit 1")
+	until(t, s.on(0, "member add --id node2 --host "+host+" --out "+t.TempDir()), "already been added", "exit 0")
+}

@@ -224,11 +224,10 @@ func (p *Program) refuseBackedUp(ctx context.Context, file string) error {
 		survey, err = backup.NewSurvey(ctx, store, source)
 	}
 	if err != nil {
-		return fmt.Errorf("no new chain begins: backup.to cannot be read, and may have a backup of this chain: %w", err)
+		return fmt.Errorf("backup.to cannot be read, and may have a backup of this chain: %w", err)
 	}
 	if len(survey.Prefixes) > 0 {
-		return fmt.Errorf("no new chain begins: %s has a backup of this chain in %s: restore it, see BACKUP.md", to,
-			survey.Prefixes[0])
+		return fmt.Errorf("%s has a backup of this chain in %s: restore it, see BACKUP.md", to, survey.Prefixes[0])
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -30,7 +31,9 @@ func newMemberAddCmd(p *Program) *cobra.Command {
 			"node's config, a new node key, and copies of genesis, processor key and gossip key. Copy DIR to\n"+
 			"/etc/baton on HOST, start the node there, and delete DIR here. The node joins as a learner, and\n"+
 			"becomes a voter when it has caught up. It may have the id and the address of a removed node.\n"+
-			"After an error, repeat the command. For several machines, give lists to --id, --host and --out.\n\n"+
+			"For several machines, give lists to --id, --host and --out.\n\n"+
+			"It is safe to repeat the command. If the node is already a member at HOST, or DIR still contains its\n"+
+			"admitted files, add changes nothing and succeeds; with --json, changed is false.\n\n"+
 			"A machine that has its files already needs --key and --addr instead. Take the key from that\n"+
 			"machine: a config file may have one that was revoked. For a member or an invited node --id is enough.")
 	cmd.Example = "  baton member add --id node4 --host 10.0.0.4 --out node4\n" +
@@ -80,7 +83,7 @@ func (c *memberAdd) checkKey() error {
 }
 
 // addWithFiles writes the files of the new machines, and admits them unless --files-only is set.
-func (c *memberAdd) addWithFiles(cmd *cobra.Command) (err error) {
+func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
 	for _, name := range []string{"key", "addr", "peer-addr", "force", "wait"} {
 		if cmd.Flags().Changed(name) {
 			return fmt.Errorf("--%s is for a node that has its files already: leave it out, or --host and --out", name)
@@ -94,22 +97,36 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) (err error) {
 	for i, id := range ids {
 		nodes = append(nodes, config.NewNode{ID: id, Host: c.hosts[i], Out: c.outs[i]})
 	}
-	var written []config.JoinResult
 	if c.filesOnly {
-		written, err = c.admin.WriteFiles(nodes)
-	} else {
-		written, err = c.admin.Add(cmd.Context(), nodes)
+		return c.writeFilesOnly(cmd, nodes)
 	}
+	added, err := c.admin.Add(cmd.Context(), nodes)
+	if err != nil {
+		return err
+	}
+	var text strings.Builder
+	var notes string
+	for _, x := range added {
+		if !x.Changed {
+			fmt.Fprintf(&text, "%s has already been added; nothing changed. If its files are lost, use `%s member "+
+				"replace`\n", x.ID, c.admin.program.Program)
+			continue
+		}
+		fmt.Fprintf(&text, "%s may join. %s, and start the node there\n", x.ID,
+			copyText(c.admin.program, &x.JoinResult))
+		notes = cmp.Or(notes, needsText(&x.JoinResult)+output.Lines("Note: ", x.Notes))
+	}
+	return output.Result(cmd, c.admin.asJSON, added, "%s%s", text.String(), notes)
+}
+
+func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []config.NewNode) error {
+	written, err := c.admin.WriteFiles(nodes)
 	if err != nil {
 		return err
 	}
 	var text strings.Builder
 	for _, x := range written {
-		if c.filesOnly {
-			fmt.Fprintf(&text, "wrote %s; %s is not admitted\n", filepath.Dir(x.Config), x.ID)
-		} else {
-			fmt.Fprintf(&text, "%s may join. %s, and start the node there\n", x.ID, copyText(c.admin.program, &x))
-		}
+		fmt.Fprintf(&text, "wrote %s; %s is not admitted\n", filepath.Dir(x.Config), x.ID)
 	}
 	return output.Result(cmd, c.admin.asJSON, written, "%s%s%s", text.String(), needsText(&written[0]),
 		output.Lines("Note: ", written[0].Notes))

@@ -153,11 +153,11 @@ func TestBootstrap(t *testing.T) {
 			permit()
 		}
 		awaitStatus(t, at(host), "the node leads", func(s api.Status) bool { return s.Leader != "" })
-		clitest.MustHave(t, refused(t, "bootstrap", "--config", conf), "has begun already")
+		clitest.MustHave(t, good(t, "bootstrap", "--config", conf), "already exists; nothing changed")
 		if code, log := node.wait(t); code != 0 {
 			t.Errorf("status %d: %s", code, log)
 		}
-		clitest.MustHave(t, refused(t, "bootstrap", "--config", conf), "has begun already")
+		clitest.MustHave(t, good(t, "bootstrap", "--config", conf), "already exists; nothing changed")
 		if _, err := os.Stat(filepath.Join(state, "data", "bootstrap")); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the permission is left: %v", err)
 		}

@@ -4,7 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
@@ -12,9 +16,17 @@ import (
 	"github.com/baton-ha/baton/node/consensus/keyring"
 )
 
+// Addition is the result of [Node.Add] for one node.
+type Addition struct {
+	config.JoinResult
+	// Changed is false if the node had already been added. No files are written then.
+	Changed bool `json:"changed"`
+}
+
 // Add writes the files of new nodes, and admits their keys. A node may have the id and the address of a removed node.
-// After an error no files remain, and Add may be repeated: it gives a node that is only invited a new key.
-func (n *Node) Add(ctx context.Context, nodes []config.NewNode) ([]config.JoinResult, error) {
+// Add is idempotent: it skips a node that is a member at the given address, and an invited node whose files are still
+// in its output directory. Any other invited node gets a new key. After an error no new files remain.
+func (n *Node) Add(ctx context.Context, nodes []config.NewNode) ([]Addition, error) {
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status)); err != nil {
 		return nil, err
 	}
@@ -28,11 +40,56 @@ func (n *Node) Add(ctx context.Context, nodes []config.NewNode) ([]config.JoinRe
 	if err != nil {
 		return nil, err
 	}
-	for _, x := range nodes {
-		if _, member := MemberOf(c, x.ID); member {
-			return nil, fmt.Errorf("%s is a member: choose another id, or use `%s member replace`", x.ID,
+	var status api.Status
+	if err := n.Call(ctx, http.MethodGet, "/status", nil, &status); err != nil {
+		return nil, err
+	}
+	results := make([]Addition, len(nodes))
+	var missing []config.NewNode
+	for i, x := range nodes {
+		results[i].ID = x.ID
+		switch m, member := MemberOf(c, x.ID); {
+		case member && !hasHost(m.Addr, x):
+			return nil, fmt.Errorf("%s is a member at %s: choose another id, or use `%s member replace`", x.ID, m.Addr,
 				n.Binary.Program)
+		case !member && !n.hasInvitedFiles(&status, x):
+			results[i].Changed = true
+			missing = append(missing, x)
 		}
+	}
+	written, err := n.invite(ctx, missing)
+	if err != nil {
+		return nil, err
+	}
+	for i := range results {
+		if results[i].Changed {
+			results[i].JoinResult, written = written[0], written[1:]
+		}
+	}
+	return results, nil
+}
+
+// hasHost reports whether a gossip address matches the host of x, and its port if x names one.
+func hasHost(addr string, x config.NewNode) bool {
+	given, _, _ := strings.Cut(x.Host, "=")
+	host, _, _ := net.SplitHostPort(addr)
+	return given == addr || given == host
+}
+
+// hasInvitedFiles reports whether the output directory of x contains the files that the cluster has admitted for it.
+func (n *Node) hasInvitedFiles(status *api.Status, x config.NewNode) bool {
+	cfg, err := n.Binary.Load(filepath.Join(x.Out, "config.json"))
+	if err != nil {
+		return false
+	}
+	self, _ := cfg.Self()
+	return self.ID == x.ID && slices.Contains(status.InvitedKeys, self.PublicKey) && hasHost(cfg.Raftify.Gossip(), x)
+}
+
+// invite writes the files of nodes that are not members, and admits their keys.
+func (n *Node) invite(ctx context.Context, nodes []config.NewNode) ([]config.JoinResult, error) {
+	if len(nodes) == 0 {
+		return nil, nil
 	}
 	written, err := n.writeFiles(config.JoinOptions{Nodes: nodes, Replace: true})
 	if err != nil {

@@ -19,21 +19,43 @@ import (
 // bootstrapWait is how long Bootstrap waits for nodes that are starting.
 const bootstrapWait = 10 * time.Second
 
-// Bootstrap permits the first start of a chain, and returns the id of the chain and its initial members. It fails if a
-// member shows that the chain has begun.
-func (n *Node) Bootstrap(ctx context.Context) (chainID string, members []string, err error) {
+// BootstrapResult is the result of [Node.Bootstrap].
+type BootstrapResult struct {
+	ChainID string `json:"chain_id"`
+	// Nodes are the initial members.
+	Nodes []string `json:"nodes"`
+	// Changed is false if the cluster already exists.
+	Changed bool `json:"changed"`
+}
+
+// Bootstrap permits the first start of a chain. It does nothing if the cluster already exists. It fails if the cluster
+// once existed but no reachable node still has its data. veto is the caller's evidence of that, such as a backup, or
+// nil.
+func (n *Node) Bootstrap(ctx context.Context, veto error) (*BootstrapResult, error) {
 	files, err := n.Binary.Open(n.ConfigFile)
 	if err != nil {
-		return "", nil, err
+		return nil, err
 	}
 	if files.Config.Replica() {
-		return "", nil, errReplica
+		return nil, errReplica
 	}
 	cfg := config.NodeConfig(files)
-	if err := n.permitBootstrap(ctx, &cfg); err != nil {
-		return "", nil, fmt.Errorf("no new chain begins: %w", err)
+	if err = veto; err == nil {
+		err = n.permitBootstrap(ctx, &cfg)
 	}
-	return files.Genesis.ChainID, cfg.InitialMembers(), nil
+	if err != nil && !n.clusterExists(ctx, &cfg) {
+		return nil, fmt.Errorf("no new chain begins: %w", err)
+	}
+	return &BootstrapResult{ChainID: files.Genesis.ChainID, Nodes: cfg.InitialMembers(), Changed: err == nil}, nil
+}
+
+// clusterExists reports whether a running member, or the data directory of this node, belongs to a cluster.
+func (n *Node) clusterExists(ctx context.Context, cfg *node.Config) bool {
+	if view, err := n.ClusterStatus(ctx); err == nil && view.ConfigVersion > 0 {
+		return true
+	}
+	found := cfg.HasChain()
+	return host.RestoreOwner(cfg.DataDir) == nil && found
 }
 
 // permitBootstrap asks the running node for the permission. For a proposer that is stopped it stores the permission
