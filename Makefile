@@ -71,7 +71,7 @@ ROUNDS ?= 3
 flake: gotest ## find tests that fail by chance: PKG in random order beside busy loops (ROUNDS, SEED, TESTFLAGS)
 	@ROUNDS='$(ROUNDS)' SEED='$(SEED)' scripts/flake.sh $(GOTEST) -short $(TESTFLAGS) $(PKG)
 
-PART ?= records guides deb s3 evm validator browser systems chaos fuzz long-race
+PART ?= records guides ansible deb s3 evm validator browser systems chaos fuzz long-race
 test-release: ## all tests that .ci/run leaves out, as root; PART=guides runs one part (.github/CONTRIBUTING.md)
 	@scripts/parts.sh $(addprefix part-,$(PART))
 
@@ -228,7 +228,12 @@ part-records: gotest
 
 part-guides: gotest
 	@scripts/setup.sh lab
-	@cd scripts/lab && $(GOTEST) -count=1 -timeout 60m .
+	@cd scripts/lab && $(GOTEST) -count=1 -timeout 60m -skip TestGuide/ansible .
+
+part-ansible: gotest
+	@scripts/setup.sh lab ansible
+	cd scripts/ansible && ansible-lint --offline --strict --project-dir . *.yml roles/* </dev/null
+	@cd scripts/lab && $(GOTEST) -count=1 -timeout 60m -run TestGuide/ansible .
 
 part-deb: gotest
 	@cd scripts/deb && $(GOTEST) -count=1 -timeout 60m ./...

@@ -29,6 +29,7 @@ for group; do
 		[[ -e /usr/share/keyrings/debian-archive-keyring.gpg ]] || missing+=(debian-archive-keyring)
 		need ip iproute2
 		;;
+	ansible) need ansible-playbook ansible-core && need ansible-lint ;;
 	systemd) need systemd-analyze systemd ;;
 	npm)
 		need node nodejs

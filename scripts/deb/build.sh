@@ -83,6 +83,10 @@ stage_node() {
 	for file in alerts.yml bridge-alerts.yml grafana.json; do
 		put_renamed 644 "scripts/monitoring/$file" "share/$name/monitoring/$file"
 	done
+	while read -r file; do
+		put 644 "scripts/$file" "share/$name/$file"
+	done < <(cd scripts && find ansible -name '*.yml' -o -name '*.py')
+	sed -i "s/^baton_program: .*/baton_program: $name/" "$usr/share/$name/ansible/roles/baton/defaults/main.yml"
 	for file in node/docs/*.md; do # the program's README.md replaces their index
 		put_renamed 644 "$file" "$doc/${file##*/}"
 	done

@@ -72,7 +72,7 @@ func checkPackage(t *testing.T, deb, name, arch string) {
 			"share/bash-completion/completions/baton", "share/zsh/vendor-completions/_baton",
 			"share/fish/vendor_completions.d/baton.fish", "share/doc/baton/TROUBLESHOOTING.md",
 			"share/man/man5/baton-config.5.gz", "share/baton/monitoring/alerts.yml",
-			"share/baton/monitoring/grafana.json",
+			"share/baton/monitoring/grafana.json", "share/baton/ansible/site.yml",
 		},
 		"baton-validator": {
 			"share/baton-validator/monitoring/validator-alerts.yml",

@@ -192,6 +192,9 @@ func TestGuide(t *testing.T) {
 			if name == "gameday" {
 				home["shop"] = "testdata/shop.sh"
 			}
+			if strings.HasPrefix(name, "ansible") {
+				home["play"] = "testdata/play.sh"
+			}
 			if name == "validator" {
 				home = map[string]string{
 					"baton-validator.deb": build(t, `NAME=baton-validator scripts/deb/build.sh "$OUT"`),

@@ -21,7 +21,7 @@ export LAB
 self=$(realpath "$0")
 name=baton-lab-$(cksum <<<"$LAB" | cut -d' ' -f1) # of the network namespace of the switch, and of the cgroup
 cgroup=$(findmnt -fnt cgroup2 -o TARGET || true)/$name
-packages=systemd,systemd-sysv,dbus,openssh-server,openssl,curl,iproute2,procps,passwd,less,nano
+packages=systemd,systemd-sysv,dbus,openssh-server,openssl,curl,iproute2,procps,passwd,less,nano,python3,ansible-core,nftables
 
 die() {
 	echo "lab: $*" >&2

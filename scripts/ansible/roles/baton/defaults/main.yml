@@ -1,0 +1,41 @@
+---
+# Required, without a default:
+#   baton_chain_id   the id of the chain, such as mychain
+#   baton_backup_to  a directory on a volume that all machines mount, or s3://BUCKET/PATH
+
+# The Debian package on the controller, and the name of the program in it.
+baton_package: "{{ inventory_dir }}/baton.deb"
+baton_program: baton
+
+# The absolute path of the controller's directory for the CA, the tokens and the keys.
+baton_secrets_dir: "{{ inventory_dir }}/secrets"
+
+# The Prometheus target file (file_sd) that is written on the controller.
+baton_targets_file: "{{ inventory_dir }}/baton-targets.json"
+
+# Settings for `baton config set`, such as {retention.blocks: 100000}. Removing a key does not reset it on the nodes.
+baton_settings: {}
+
+# The API tokens and their scopes. Removing a name revokes its token.
+baton_tokens:
+  client: submit,read
+  monitor: read,monitor
+
+# Secret files on the controller to copy into /etc/baton/keys, such as the secret key of an object store.
+baton_key_files: []
+
+# Set this to false if something else maintains /etc/baton/cert.pem and /etc/baton/keys/key.pem.
+baton_issue_certificates: true
+
+# How long to wait until a node may stop, or until it is a healthy voter.
+baton_wait: 5m
+
+# These apply only when the chain is created.
+baton_base_port: 7000
+baton_initial_balance: 1000000 # of the account me.json in baton_secrets_dir; 0 creates no account
+baton_init_args: [] # further arguments for `baton init`, such as [--root, 2/3]
+
+# Optional, for each host:
+#   baton_id              the node's id (default: the host's name); a new chain needs the ids node1, node2 and so on
+#   baton_address         the address that other nodes and clients use (default: ansible_host, or the host's name)
+#   baton_listen_address  the machine's own address, if it is behind NAT

@@ -1,0 +1,85 @@
+---
+# Installs a node's config and keys. They come from `baton init` for a new chain, and otherwise from a running member,
+# because only the cluster knows its current members and keys. They are never copied again.
+- name: Read the node's initial files
+  ansible.builtin.shell:
+    cmd: set -o pipefail; COPYFILE_DISABLE=1 tar -cf - . | base64
+    chdir: "{{ baton_secrets_dir }}/pending/{{ baton_machine.id }}"
+    executable: /bin/bash
+  register: baton_initial_files
+  changed_when: false
+  no_log: true
+  delegate_to: localhost
+  become: false
+  when: baton_cluster.bootstrap and not ansible_check_mode
+
+- name: Join the cluster
+  when: not baton_cluster.bootstrap
+  vars:
+    baton_sponsors: >-
+      {{ baton_others.results | selectattr('has_leader', 'defined') | selectattr('has_leader')
+         | selectattr('chain', '==', baton_cluster.chain) | map(attribute='item') | list }}
+  block:
+    - name: Look for a running member
+      baton_info: {program: "{{ baton_program }}"}
+      loop: "{{ groups.baton | reject('==', inventory_hostname) | list }}"
+      delegate_to: "{{ item }}"
+      register: baton_others
+      ignore_unreachable: true
+
+    - name: Check that the cluster is running
+      ansible.builtin.assert:
+        that: baton_sponsors | length > 0
+        fail_msg: No machine in the inventory reports a leader. See TROUBLESHOOTING.md and RECOVERY.md.
+        quiet: true
+
+    # If a later task fails, the next run admits a new key, and this one is forgotten.
+    - name: Admit the node and fetch its files
+      ansible.builtin.shell:
+        cmd: |
+          set -eo pipefail
+          dir=$(mktemp -d -p /run)
+          trap 'rm -rf "$dir"' EXIT
+          {{ baton_program }} member {{ baton_join }} --id {{ baton_machine.id | quote }} \
+            --host {{ baton_machine.host | quote }} --out "$dir" >&2
+          test -e "$dir/config.json"
+          tar -C "$dir" -cf - . | base64
+        executable: /bin/bash
+      delegate_to: "{{ baton_sponsors | first | default(inventory_hostname) }}"
+      throttle: 1
+      register: baton_admission
+      changed_when: baton_admission.rc == 0
+      failed_when: false
+      no_log: true
+
+    - name: Report a failed admission
+      ansible.builtin.fail:
+        msg: "{{ baton_admission.stderr | default('The member did not run the command.') }}"
+      when: not ansible_check_mode and baton_admission.rc | default(1) != 0
+
+# config.json marks the machine as configured, so it is installed last.
+- name: Install the node's config and keys
+  ansible.builtin.shell:
+    cmd: |
+      set -eo pipefail
+      dir=$(mktemp -d -p "$PWD")
+      trap 'rm -rf "$dir"' EXIT
+      base64 -d | tar -C "$dir" -xpf - --no-same-owner --no-overwrite-dir
+      mv "$dir"/keys/* keys/
+      find "$dir" -maxdepth 1 -type f ! -name config.json -exec mv -t . {} +
+      chgrp {{ baton_program }} "$dir/config.json"
+      chmod g+r "$dir/config.json"
+      sync -f .
+      mv "$dir/config.json" .
+    stdin: "{{ (baton_initial_files if baton_cluster.bootstrap else baton_admission).stdout | default('') }}"
+    chdir: "{{ baton_config_dir }}"
+    executable: /bin/bash
+  changed_when: true
+  no_log: true
+  when: not ansible_check_mode
+
+- name: Report the new node in check mode
+  ansible.builtin.debug:
+    msg: "{{ baton_machine.id }} would be set up and started at {{ baton_machine.address }}."
+  changed_when: true
+  when: ansible_check_mode

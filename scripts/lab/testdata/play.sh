@@ -1,0 +1,64 @@
+#!/usr/bin/env bash
+# Runs Ansible on the machine admin for the scenarios ansible3 and ansible5. The output is as verbose as it gets, and
+# all of it is kept in all.log for the search for secrets.
+#
+#	play run ARGUMENTS...              ansible-playbook with these arguments
+#	play changes PLAYBOOK FLAGS...     the playbook must succeed and report a change
+#	play unchanged PLAYBOOK FLAGS...   the playbook must succeed and report no change
+#	play fails TEXT PLAYBOOK FLAGS...  the playbook must fail with an error that contains TEXT
+#	play snapshot NUMBER...            print a fingerprint of the files and processes of these nodes and of admin
+#	play scrape                        fetch the metrics of all Prometheus targets, and print how many there are
+#	play secrets NUMBER...             fail if a secret was printed, or if an offline key is on one of these nodes
+set -euo pipefail
+
+run() {
+	local status=0
+	ansible-playbook -vvv --diff "$@" >last.log 2>&1 </dev/null || status=$?
+	cat last.log >>all.log
+	grep -E -A 25 '^(fatal|failed|ERROR)' last.log | cut -c -400 || true
+	sed -n '/^PLAY RECAP/,$p' last.log
+	return $status
+}
+
+playbook() { run -i inventory.ini "/usr/share/baton/ansible/$1.yml" "${@:2}"; }
+changes() { playbook "$@" && grep -q ' changed=[1-9]' last.log; }
+unchanged() { playbook "$@" && ! grep -q ' changed=[1-9]' last.log; }
+fails() { ! playbook "${@:2}" && sed -En '/^(fatal|failed)/,/^}/p' last.log | grep -F -e "$1" >/dev/null; }
+
+snapshot() {
+	local files="-type f -printf '%p %i %T@ %m %u\n'"
+	eval "find secrets baton-targets.json $files" | sort
+	for i; do
+		ssh "10.0.0.$i" "find /etc/baton /usr/bin/baton $files | sort; systemctl show -p MainPID baton"
+	done
+}
+
+scrape() {
+	local target count=0
+	for target in $(python3 -c 'import json; print(*json.load(open("baton-targets.json"))[0]["targets"])'); do
+		curl -fsS --cacert secrets/ca.pem --oauth2-bearer "$(cat secrets/tokens/monitor.token)" \
+			"https://$target/metrics" | grep '^baton_verdict' >/dev/null
+		count=$((count + 1))
+	done
+	echo "$count targets"
+}
+
+secrets() {
+	{
+		grep -h ^AGE-SECRET-KEY safe/backup.key
+		python3 -c 'import json; print(json.load(open("safe/roots/root1.json"))["private_key"])'
+		sed -n 2p secrets/ca.key
+	} >offline.txt
+	[[ $(grep -c . offline.txt) == 3 ]]
+	for i; do
+		ssh "10.0.0.$i" 'grep -rlFf - -D skip /etc /home /root /run /tmp /var/cache /var/lib/baton /var/log /var/tmp;
+			test $? = 1' <offline.txt
+	done
+	# Li8AAAAA is the start of a node's files as a tar archive in base64.
+	printf '%s\n' 'PRIVATE KEY' private_key Li8AAAAA hunter2 | cat - offline.txt secrets/tokens/*.token >secrets.txt
+	ssh "10.0.0.$1" cat /etc/baton/keys/gossip.key >>secrets.txt
+	grep -q 'SSH: EXEC' all.log
+	! grep -oFf secrets.txt all.log
+}
+
+"$@"
