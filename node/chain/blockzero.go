@@ -2,6 +2,7 @@ package chain
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -163,7 +164,8 @@ func (e *Executor) executeGenesis(store merkle.NodeStore, opts ...merkle.Option)
 	}
 	if err := protect(o, func() error {
 		own := e.genesis.clone()
-		if err := app.Genesis(&Context{overlay: o, app: app.Name(), timeMs: timeMs}, own); err != nil {
+		err := app.Genesis(&Context{overlay: o, app: app.Name(), timeMs: timeMs}, own)
+		if err = cmp.Or(o.fatal, err); err != nil {
 			return err
 		}
 		if err := own.AppFields().Err(); err != nil {

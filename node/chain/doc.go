@@ -29,6 +29,7 @@
 //	state as bytes, in byte order              [Context] Get, Set, Delete, Range, RangeBack
 //	assets; an escrow; payments of users       [Context] Transfer, Mint, Burn; [ModuleAccount]; [Transfers]
 //	an error with a code for programs          [Reject], [RejectForNow]
+//	rolling back part of a handler's work      [Context.Try]
 //	a fee, a list of accounts, a pause         [OnAdmit]
 //	scheduled messages                         [Context.At] with [OnTime]
 //	another form of the state in a new version [OnMigrate]; for many entries [MovedMap]

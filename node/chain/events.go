@@ -76,8 +76,8 @@ func (c *Context) emitMovement(typ string, m Movement) {
 // roomForMovement returns [ErrBadEvent] if the transaction has too many events for another change of balances.
 func (c *Context) roomForMovement() error {
 	if o := c.overlay; o.eventBytes-o.eventBytesBefore+maxMovementBytes > maxAllEventBytes {
-		return fmt.Errorf("%w: the transaction moves assets too often: its events may have %d bytes", ErrBadEvent,
-			maxAllEventBytes)
+		return o.exceeded(fmt.Errorf("%w: the transaction moves assets too often: its events may have %d bytes",
+			ErrBadEvent, maxAllEventBytes))
 	}
 	return nil
 }
@@ -128,8 +128,8 @@ func (c *Context) newEvent(typ string, fields any) (block.Event, error) {
 	case text[0] != '{':
 		return block.Event{}, fmt.Errorf("%w: %s: its fields are no JSON object", ErrBadEvent, typ)
 	case o.appEventBytes+eventSize(e) > maxEventBytes:
-		return block.Event{}, fmt.Errorf("%w: %s: the events of a transaction may have %d bytes", ErrBadEvent, typ,
-			maxEventBytes)
+		return block.Event{}, o.exceeded(fmt.Errorf("%w: %s: the events of a transaction may have %d bytes",
+			ErrBadEvent, typ, maxEventBytes))
 	}
 	return e, nil
 }

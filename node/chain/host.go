@@ -118,7 +118,7 @@ func (h Host) Emit(typ string, fields any) { h.ctx.emitOwn(typ, fields) }
 func (h Host) RoomForMovement() error { return h.ctx.roomForMovement() }
 
 // Charge counts work that takes as long as so many accesses to the state. That fills the block, and leaves the limit of
-// the transaction as it is.
+// the transaction as it is, unless [Context.Try] rolls the work back.
 func (h Host) Charge(accesses int) {
 	o := h.ctx.overlay
 	o.accesses += accesses

@@ -38,7 +38,8 @@ type Module interface {
 	// HasRole reports whether an account votes in the module, besides the listeners and approvers. Such an account
 	// cannot change its own keys.
 	HasRole(h Host, account PublicKey) bool
-	// Call executes a request of the App, see [Context.Call].
+	// Call executes a request of the App, see [Context.Call]. It must keep all its state in the Host, so that
+	// [Context.Try] can roll it back.
 	Call(h Host, request any) (any, error)
 }
 

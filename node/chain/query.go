@@ -76,7 +76,7 @@ func (e *Executor) query(
 		if errors.Is(err, ErrQueryArgs) {
 			return err
 		}
-		if err = cmp.Or(view.overlay.mapChanged, err); err != nil {
+		if err = cmp.Or(view.overlay.fatal, err); err != nil {
 			return fmt.Errorf("%w: %w", ErrQuery, err)
 		}
 		if answer, err = codec.CompactJSON(v); err != nil {
