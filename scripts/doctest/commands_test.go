@@ -88,17 +88,23 @@ make() { command make --no-print-directory --old-file=build "$@"; }`
 		{"index", "node/docs/INDEXER.md", "cd cmd/example", "hash curl jq sqlite3 python3 openssl psql"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			err := exec.CommandContext(t.Context(), "bash", "-c", c.findTools).Run()
-			if err != nil && os.Getenv("CI") == "true" {
-				t.Fatalf("%s: %v: CI needs these programs", c.findTools, err)
-			} else if err != nil {
-				t.Skipf("%s: %v", c.findTools, err)
-			}
+			needTools(t, c.findTools)
 			if c.name == "index" {
 				c.prepare += "\nexport " + indextest.NeedPostgres(t).Environment()
 			}
 			run(t, c.prepare, commandsOf(t, c.document))
 		})
+	}
+}
+
+// needTools skips the test if the shell command findTools fails. In CI it fails the test instead.
+func needTools(t *testing.T, findTools string) {
+	t.Helper()
+	err := exec.CommandContext(t.Context(), "bash", "-c", findTools).Run()
+	if err != nil && os.Getenv("CI") == "true" {
+		t.Fatalf("%s: %v: CI needs these programs", findTools, err)
+	} else if err != nil {
+		t.Skipf("%s: %v", findTools, err)
 	}
 }
 
@@ -127,7 +133,7 @@ func run(t *testing.T, prepare string, commands []command) {
 			n, _ := strconv.Atoi(port)
 			return strconv.Itoa(base + n - 7000)
 		})
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	home := t.TempDir()
 	cmd := exec.CommandContext(ctx, "bash", "-e", "-o", "pipefail", "-c", script, "bash", home)

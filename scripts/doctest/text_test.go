@@ -58,7 +58,7 @@ func files(t *testing.T, directory, suffix string) (out []string) {
 
 // Each link within the repository leads to a file, and to a heading if it names one.
 func TestLinks(t *testing.T) {
-	link := regexp.MustCompile(`\]\(([^():#\s]*)(?:#([^)]+))?\)`)
+	link := regexp.MustCompile(`\]\(([^():#"\s]*)(?:#([^)]+))?\)`) // without quotes, as in NewMap[K, V]("name")
 	punctuation := regexp.MustCompile(`[^\w -]`)
 	for _, file := range files(t, ".", ".md") {
 		for _, m := range link.FindAllStringSubmatch(read(t, file), -1) {
