@@ -181,9 +181,9 @@ func (s *Store) commit(g *group) (err error) {
 	}
 	s.journal.buffer(g.next.seq, repr, len(g.next.election))
 	if g.sync {
-		began := time.Now() //nolint:forbidigo // for Stats only
+		s.syncWatch.begin(time.Now()) //nolint:forbidigo // measures the disk
 		err = s.commitDurably(g)
-		g.waited = time.Since(began)
+		g.waited = s.syncWatch.end(time.Now(), &s.opts.Logger) //nolint:forbidigo // measures the disk
 	} else {
 		err = s.apply(g, pebble.NoSync)
 	}
