@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -24,10 +25,17 @@ func (n *Node) electionEvent(e core.Event) {
 		n.base.Monitor.Alarm(health.AlarmElection)
 	case core.EventStale:
 		n.base.Monitor.Alarm(health.AlarmOldDir)
+	case core.EventTransfer:
+		if e.Role != core.RoleLeader {
+			n.transferTerm = e.Term + 1
+		}
 	case core.EventElected:
 		n.metrics.elected.Inc()
+		if e.Term != n.transferTerm {
+			n.metrics.unplanned.Inc()
+		}
 	case core.EventStepDown:
-		if e.Detail == replication.NoCommitInTime {
+		if strings.HasPrefix(e.Detail, replication.NoCommitInTime) {
 			n.uncommitted.Add(1)
 		}
 	case core.EventJoined:

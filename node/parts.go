@@ -212,7 +212,7 @@ func (n *Node) makeClusterParts() {
 	}
 	n.recorder = history.NewRecorder(history.Config{
 		ID: cfg.ID, Journal: n.journal, Election: n.raft, Leaders: n.base.Leaders, Peers: n.peerStatus,
-		Health: n.health, Logger: n.log,
+		Health: n.health, Store: n.store, Timing: cfg.Raftify.Timings(), Logger: n.log,
 	})
 }
 

@@ -9,7 +9,7 @@ import (
 // tracedChain records the votes of a won election. The election core passes them directly to its hook, so the loop
 // would not see them otherwise.
 type tracedChain struct {
-	*replication.Chain
+	explainedChain
 	t *trace.Writer
 }
 
@@ -18,12 +18,12 @@ func (c tracedChain) Elected(now core.Instant, term core.Term, reports []core.Re
 	c.Chain.Elected(now, term, reports)
 }
 
-// hook returns the hook of the election core: the replication core, wrapped if there is a trace.
+// hook returns the hook of the election core: the replication core, with tracing if there is a trace.
 func (l *Loop) hook() core.Hook {
 	if l.trace == nil {
-		return l.chain
+		return explainedChain{l.chain}
 	}
-	return tracedChain{l.chain, l.trace}
+	return tracedChain{explainedChain{l.chain}, l.trace}
 }
 
 // traceStart records the state with which this run begins. Nothing runs yet.

@@ -10,10 +10,12 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/consensus"
+	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -35,6 +37,8 @@ type Config struct {
 	Leaders  *cluster.LeaderHistory
 	Peers    *cluster.PeerStatus
 	Health   *cluster.Health
+	Store    *blockstore.Store
+	Timing   core.Timing
 	Logger   zerolog.Logger
 }
 
@@ -219,15 +223,47 @@ func (r *Recorder) Event(e core.Event) {
 		r.leader = self
 		r.cause = fmt.Sprintf("%s had stepped down: %s", self, e.Detail)
 		if !strings.HasPrefix(e.Detail, "higher term") { // otherwise the next leader has the reason
-			r.record(zerolog.WarnLevel, api.HistoryEntry{Kind: kindStepDown, Member: r.cfg.ID}, "%s steps down: %s",
-				r.name(self), e.Detail)
+			r.record(zerolog.WarnLevel, api.HistoryEntry{Kind: kindStepDown, Member: r.cfg.ID}, "%s steps down: %s%s",
+				r.name(self), e.Detail, r.suspects(e.Detail))
 		}
 	case e.Kind == core.EventRole && e.Role == core.RolePreCandidate && r.cause == "" && r.leader != "":
-		r.cause = fmt.Sprintf("%s was lost: %s", r.leader, e.Detail)
-		if e.Term != r.lostTerm {
-			r.lostTerm = e.Term
-			r.cfg.Logger.Warn().Msgf("the leader %s is lost: %s", r.name(r.leader), e.Detail)
+		r.leaderGone(e)
+	}
+}
+
+// suspects returns the text that follows the reason for a step-down, and directs the operator to the likely cause.
+func (r *Recorder) suspects(reason string) string {
+	// A voter responds to every heartbeat, even while its disk is stalled.
+	var silent []string
+	for _, m := range r.cfg.Election.Members() {
+		if m.Voter && !m.Self && (!m.Heard || m.LastHeard > r.cfg.Timing.QuorumTimeout()/2) {
+			silent = append(silent, health.Name(string(m.ID), m.Addr))
 		}
+	}
+	text := ""
+	if len(silent) > 0 {
+		text = "; no recent response from " + strings.Join(silent, ", ")
+	}
+	if strings.HasPrefix(reason, replication.NoCommitInTime+":") { // the followers' names follow the colon
+		text += ". Check the disks of those nodes, and the network to them"
+	}
+	return text
+}
+
+// leaderGone notes why this follower no longer has a leader, and logs it once per term.
+func (r *Recorder) leaderGone(e core.Event) {
+	r.cause = fmt.Sprintf("%s was lost: %s", r.leader, e.Detail)
+	line := fmt.Sprintf("the leader %s is lost: %s", r.name(r.leader), e.Detail)
+	// A healthy leader steps down when its followers cannot store its blocks. To a follower that looks like a failed
+	// leader, so a follower with a stalled disk must not blame the leader. The disk may have recovered during the
+	// election timeout that has just expired.
+	if r.cfg.Store.StalledWithin(3 * r.cfg.Timing.MinElection) {
+		r.cause = fmt.Sprintf("%s stopped leading while the disk of %s was stalled: %s", r.leader, r.cfg.ID, e.Detail)
+		line = r.cause
+	}
+	if e.Term != r.lostTerm {
+		r.lostTerm = e.Term
+		r.cfg.Logger.Warn().Msg(line)
 	}
 }
 

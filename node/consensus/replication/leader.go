@@ -272,6 +272,16 @@ func (c *Chain) ackedBy(id core.NodeID) (block.Height, bool) {
 	return 0, false
 }
 
+// Unacknowledged returns the other voters that have not acknowledged a height to this leader. It is for diagnostics.
+func (c *Chain) Unacknowledged(h block.Height) (voters []core.NodeID) {
+	for _, id := range c.status.DurableCfg.Voters() {
+		if acked, _ := c.ackedBy(id); id != c.opt.ID && acked < h {
+			voters = append(voters, id)
+		}
+	}
+	return voters
+}
+
 // MaySign reports whether this node may sign a block: it has won the election of the present term, and the block is a
 // committed one of its own chain (R12).
 //

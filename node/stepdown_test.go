@@ -1,0 +1,79 @@
+package node
+
+import (
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/sim/simulated"
+)
+
+// observedCluster starts three nodes with separate disks and logs. The leader is node1.
+func observedCluster(t *testing.T) (c *testCluster, disks [3]*simulated.Disk, logs *[3]sharedText) {
+	t.Helper()
+	c, logs = newCluster(t, 3, nil), new([3]sharedText)
+	for i := range c.cfgs {
+		disks[i] = simulated.NewDisk(rand.New(rand.NewPCG(1, uint64(i))))
+		c.cfgs[i].Machine.Disk = disks[i]
+		c.cfgs[i].Logger = zerolog.New(&logs[i]).Level(zerolog.InfoLevel)
+		if err := c.cfgs[i].PermitBootstrap(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.startAll()
+	c.lead(0)
+	c.pay(0, 1)
+	<-time.After(5 * time.Second) // of virtual time, like all waits in this file
+	for i := range logs {
+		logs[i].take()
+	}
+	return c, disks, logs
+}
+
+// The disks of both followers stall while a payment waits. The logs and the history name those disks, and do not blame
+// the leader.
+func TestStalledFollowersAreNamed(t *testing.T) {
+	for _, stall := range []time.Duration{3 * time.Second} {
+		t.Run(stall.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, disks, logs := observedCluster(t)
+				for _, disk := range disks[1:] {
+					disk.SetFault(simulated.DiskFault{Hang: true})
+					time.AfterFunc(stall, func() { disk.SetFault(simulated.DiskFault{}) })
+				}
+				c.pay(0, 1)
+				<-time.After(5 * time.Second)
+
+				const stepDown = "no commit in time: node2, node3 did not acknowledge block 2. Check the disks"
+				if log := logs[0].take(); !strings.Contains(log, stepDown) || strings.Contains(log, "slow fsync") {
+					t.Errorf("the leader logged:\n%s", log)
+				}
+				for i := 1; i < len(logs); i++ {
+					if log := logs[i].take(); !strings.Contains(log, "slow fsync") || strings.Contains(log, " lost") {
+						t.Errorf("node%d logged:\n%s", i+1, log)
+					}
+				}
+				if got := c.timeline(0); !strings.Contains(got, stepDown) || strings.Contains(got, " lost") {
+					t.Errorf("the history is:\n%s", got)
+				}
+			})
+		})
+	}
+}
+
+func TestIsolatedLeaderNamesSilentVoters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _, logs := observedCluster(t)
+		c.isolate(0, true)
+		<-time.After(2 * time.Second)
+		const want = "steps down: no majority answers heartbeats; " +
+			"no recent response from node2 (127.0.0.2:7000), node3 (127.0.0.3:7000)"
+		if log := logs[0].take(); !strings.Contains(log, want) {
+			t.Errorf("the leader logged:\n%s", log)
+		}
+	})
+}
