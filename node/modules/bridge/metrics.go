@@ -55,14 +55,14 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 			"attest": &counts.attest, "approve": &counts.approve, "pay": &counts.pay,
 		} {
 			emit(prometheus.CounterValue, "bridge_sent_total",
-				"Messages to the chain and calls of the contract, also repeated ones.", float64(n.Load()),
+				"Messages to the chain and calls of the contract, including retries.", float64(n.Load()),
 				name, "kind", kind)
 		}
 		emit(prometheus.CounterValue, "bridge_refused_total", "Messages that the chain has rejected.",
 			float64(counts.refused.Load()), name)
 		emit(prometheus.CounterValue, "bridge_rpc_errors_total",
 			"Steps that have failed, usually because of a provider.", float64(counts.failed.Load()), name)
-		gauge("bridge_events", "Newest event of the contract that the chain has executed.", float64(b.Events), name)
+		gauge("bridge_events", "Latest event of the contract that the chain has executed.", float64(b.Events), name)
 		gauge("bridge_stopped", "1 while nothing is paid, because of a shortfall or an unconfirmed resolution.",
 			oneIf(b.Stopped()), name)
 		gauge("bridge_resolutions", "Decided votes of `bridge resolve`.", float64(b.Resolutions), name)
@@ -86,12 +86,14 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 			diverged, l.link.Name, "role", l.role)
 		switch s := l.step.(type) {
 		case *listener:
-			gauge("bridge_seen", "Newest final event of the contract that this listener has read.",
+			gauge("bridge_seen", "Latest final event of the contract that this listener has read.",
 				float64(s.seen.Load()), l.link.Name)
 		case *watcher:
 			s.collect(gauge)
 		case *submitter:
-			gauge("submitter_balance_gwei", "What the submitter has for gas.", float64(s.balance.Load()), l.link.Name)
+			if balance := s.balance.Load(); balance != nil {
+				gauge("submitter_balance_gwei", "The submitter's balance for gas.", float64(*balance), l.link.Name)
+			}
 		}
 	}
 }
@@ -113,7 +115,7 @@ func collectVotes(ch chan<- prometheus.Metric, st *ledger.State, b *ledger.Bridg
 			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(v), b.Name, address.String())
 		}
 		if id, err := st.Outvoted(b.Name, key); err == nil {
-			gauge("bridge_listener_outvoted", "Newest event that was executed against the vote of a listener.", id)
+			gauge("bridge_listener_outvoted", "Latest event that was executed against the vote of a listener.", id)
 		}
 		if id, err := st.Attested(b, key); err == nil {
 			gauge("bridge_listener_ahead", "How far the votes of a listener are ahead of the executed events.",

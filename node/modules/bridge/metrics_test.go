@@ -54,3 +54,32 @@ func TestLyingListenerIsNamed(t *testing.T) {
 		t.Errorf("ahead after the event: %v", got)
 	}
 }
+
+// A balance of 0 would raise the alert for low gas while the provider is merely unreachable.
+func TestUnknownBalanceIsNotExported(t *testing.T) {
+	w := newWorld(t)
+	roles := New(Config{
+		Chain: w, Links: []Link{*w.role("listener", w.user).link}, Submitter: &ethsig.Address{1}, Logger: zerolog.Nop(),
+	})
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(roles)
+	exported := func() bool {
+		families, err := registry.Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range families {
+			if f.GetName() == "baton_submitter_balance_gwei" {
+				return true
+			}
+		}
+		return false
+	}
+	if exported() {
+		t.Error("the balance is exported before it has been read")
+	}
+	roles.loops[0].step.(*submitter).balance.Store(new(uint64(0)))
+	if !exported() {
+		t.Error("a balance of 0 is not exported")
+	}
+}

@@ -39,7 +39,7 @@ type submitter struct {
 	// payments has the ready withdrawals. After a restart the delay of Link.Rank begins again.
 	payments map[uint64]*payment
 
-	balance atomic.Uint64 // of payer in gwei, at balanceAt
+	balance atomic.Pointer[uint64] // of payer in gwei, at balanceAt; nil until it has been read
 	// balanceAt is when the balance was last read.
 	balanceAt time.Time
 }
@@ -59,7 +59,7 @@ func (s *submitter) step(ctx context.Context, b *ledger.Bridge, st *ledger.State
 		if err != nil {
 			return pause{}, fmt.Errorf("read the balance of %s: %w", s.payer, err)
 		}
-		s.balance.Store(gwei(wei))
+		s.balance.Store(new(gwei(wei)))
 		s.balanceAt = time.Now()
 	}
 	guard, err := s.link.External.GuardState(ctx)
