@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -22,6 +23,7 @@ type metrics struct {
 	dropped      prometheus.Counter
 	malformed    prometheus.Counter
 	elected      prometheus.Counter
+	unplanned    prometheus.Counter
 	upgradePause prometheus.Gauge
 }
 
@@ -40,16 +42,18 @@ func newMetrics(reg *prometheus.Registry) *metrics {
 		txs:    counter("transactions_final_total", "Transactions that became final on this node since it started."),
 		dropped: counter("peer_messages_dropped_total",
 			"Replication messages that were dropped because the queue of the peer was full."),
-		malformed: counter("peer_messages_malformed_total", "Malformed messages and answers of peers."),
+		malformed: counter("peer_messages_malformed_total", "Malformed messages and responses from peers."),
 		elected:   counter("elections_won_total", "Elections that this node won since it started."),
-		submit:    histogram("submit_seconds", "Time from a verified transaction to its final answer.", 0.0005, 16),
+		unplanned: counter("unplanned_elections_won_total",
+			"Elections that this node won since it started, not counting leadership transfers."),
+		submit: histogram("submit_seconds", "Time from a verified transaction to its final response.", 0.0005, 16),
 		commit: histogram("commit_seconds", "Time from the proposal of a block by this node to its commit.", 0.0005,
 			16),
 		blockTxs: histogram("block_transactions", "Transactions in a final block.", 1, 14),
 		upgradePause: registered.NewGauge(prometheus.GaugeOpts{
 			Namespace: "baton", Name: "upgrade_pause_seconds",
-			Help: "Time between the last block of the version before and the first one of the chain's version, 0 if " +
-				"this run has not seen both.",
+			Help: "Time between the last block of the previous version and the first block of the current version, " +
+				"or 0 if the node has not seen both since it started.",
 		}),
 	}
 }
@@ -62,22 +66,44 @@ func (m *metrics) finalized(b *block.Block) {
 
 func (m *metrics) submitted(since time.Time) { m.submit.Observe(time.Since(since).Seconds()) }
 
+// collectFollowers sends the lag of each follower. Unlike a follower's own metrics, the leader's view also covers a
+// follower that is down or cut off.
+func (n *Node) collectFollowers(ch base.Samples) {
+	c := n.Cluster()
+	if c.Leader != c.Node {
+		return
+	}
+	desc := base.Desc("follower_lag_blocks",
+		"Final blocks by which a follower is behind this node. Only the leader exports it.", "follower")
+	for _, m := range c.Members {
+		if m.ID == c.Node || m.HeardMs < 0 {
+			continue
+		}
+		lag := m.Lag
+		if !health.Fresh(m) { // Lag dates from the last report, and the chain may have grown since
+			lag = max(c.Height, m.Height) - m.Height
+		}
+		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(lag), m.ID)
+	}
+}
+
 // collect is the collector of this node.
 func (n *Node) collect(ch base.Samples) {
 	gauge := ch.Gauge
 	counter := ch.Counter
 	s, v := n.raft.Status(), n.view.Load()
-	gauge("term", "Number of the newest election that this node knows.", float64(s.Term))
+	gauge("term", "The latest election term that this node knows.", float64(s.Term))
 	for role := core.RoleFollower; role <= core.RoleLearner; role++ {
 		ch <- prometheus.MustNewConstMetric(base.Desc("role", "1 for the node's role in the election.", "role"),
 			prometheus.GaugeValue, base.Truth(role == s.Role), role.String())
 	}
 	gauge("leading", "1 while this node leads under a valid lease.", base.Truth(n.raft.Leading()))
+	n.collectFollowers(ch)
 	gauge("lease_seconds", "Remaining time of this node's lease.", n.raft.Lease().Seconds())
 	gauge("backup_configured", "1 if backup.to is set on this node.", base.Truth(n.backups.Expected()))
-	gauge("backup_timestamp_seconds", "Unix time of the newest backup that this node knows of, 0 without one.",
+	gauge("backup_timestamp_seconds", "Unix time of the latest backup that this node knows of, 0 without one.",
 		float64(n.backups.Newest().Time/1000))
-	gauge("tip_height", "Newest height of this node's chain, final or not.", float64(v.Tip.Height))
+	gauge("tip_height", "Height of this node's latest block, final or not.", float64(v.Tip.Height))
 	ch <- prometheus.MustNewConstMetric(base.Desc("chain_version_info",
 		"1 for the version of the application that executes the next block.", "version"),
 		prometheus.GaugeValue, 1, n.finals.State().ChainVersion())
@@ -114,13 +140,13 @@ func (n *Node) collect(ch base.Samples) {
 	counter("election_heartbeats_repeated_total", "Heartbeats sent again because the owner loop was late.", g.Repeated)
 	counter("election_messages_malformed_total", "Malformed datagrams on the gossip port.", g.Malformed)
 	counter("election_messages_replayed_total",
-		"Datagrams on the gossip port that were repeated, or that began a session.", g.Replayed)
+		"Datagrams on the gossip port that were replayed, or that started a session.", g.Replayed)
 	counter("election_messages_lost_total", "Election messages that a full queue dropped.", g.Overflow)
 
 	d := n.store.Stats()
 	counter("store_batches_total", "Atomic changes written to the block store.", d.Batches)
 	counter("store_bytes_total", "Bytes of changes written to the block store.", d.Bytes)
-	counter("store_cache_hits_total", "Reads from table files that the cache has answered.", d.CacheHits)
+	counter("store_cache_hits_total", "Reads from table files that the cache served.", d.CacheHits)
 	counter("store_cache_misses_total", "Reads from table files that were not in the cache.", d.CacheMisses)
 	w := n.store.Written()
 	counter("disk_log_bytes_total", "Bytes written to the block store's write-ahead log.", w.Log)
@@ -136,7 +162,7 @@ func (n *Node) collect(ch base.Samples) {
 		base.Desc("fsync_seconds", "How long a group of changes to the block store waited for its fsync."),
 		d.Syncs, d.TotalSync.Seconds(), buckets)
 	if cp, ok := n.store.Checkpoint(); ok {
-		gauge("checkpoint_height", "Height of the newest stored state: a restart applies the later blocks to it.",
+		gauge("checkpoint_height", "Height of the latest stored state: a restart applies the later blocks to it.",
 			float64(cp.Height))
 	}
 	counter("sync_sent_bytes_total", "Bytes of snapshots and blocks sent to nodes that catch up.", n.base.Sync.Sent())
@@ -144,13 +170,13 @@ func (n *Node) collect(ch base.Samples) {
 	counter("sync_states_total", "Snapshots that this node has installed.", n.finals.Installs())
 	gauge("syncing", "1 while a snapshot is being transferred.", base.Truth(syncing))
 	gauge("sync_height", "Height of the snapshot that is, or was last, in transfer.", float64(p.Height))
-	gauge("sync_done", "Part of the snapshot in transfer that has arrived, 0 to 1.", p.Done)
+	gauge("sync_done", "Fraction of the current snapshot that has arrived, from 0 to 1.", p.Done)
 	gauge("sync_chunks", "Chunks stored so far from the snapshot that is being transferred.", float64(p.Chunks))
 	gauge("sync_bytes_per_second", "Rate at which the snapshot in transfer arrives.", p.BytesPerSecond)
 	gauge("sync_remaining_seconds", "Estimated time until the snapshot in transfer is complete.", p.Remaining.Seconds())
-	counter("sync_received_bytes_total", "Bytes received in the present or the last snapshot transfer.", p.Bytes)
-	counter("damaged_total", "Blocks and states of this node that were found damaged.", n.base.Repairer.Damaged())
-	counter("repaired_total", "Damaged blocks that were repaired.", n.base.Repairer.Repaired())
-	counter("scrub_passes_total", "Passes over all that is stored, to find damage.", n.base.Scrubber.Passes())
-	counter("scrub_bytes_total", "Bytes read by the passes that search for damage, about.", n.base.Scrubber.Bytes())
+	counter("sync_received_bytes_total", "Bytes received in the current or the last snapshot transfer.", p.Bytes)
+	counter("damaged_total", "Blocks and states of this node that were found corrupt.", n.base.Repairer.Damaged())
+	counter("repaired_total", "Corrupt blocks that were repaired.", n.base.Repairer.Repaired())
+	counter("scrub_passes_total", "Passes over all stored data in search of corruption.", n.base.Scrubber.Passes())
+	counter("scrub_bytes_total", "Approximate bytes read in search of corruption.", n.base.Scrubber.Bytes())
 }

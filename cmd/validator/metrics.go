@@ -88,11 +88,11 @@ func (c statusCollector) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)
 	}
 	s := c.control.status()
-	gauge("verdict", "The exit status of the command status: 0, 1 for a warning, 2 if a chain is not signed.",
+	gauge("verdict", "The exit status of the status command: 0, 1 for a warning, 2 if a chain is not signed.",
 		float64(s.Verdict), nil)
 	for r := range verdicts {
 		present := slices.ContainsFunc(s.Problems, func(p problem) bool { return p.Reason == r })
-		gauge("problem", "1 while the command status reports this problem.", one(present),
+		gauge("problem", "1 while the status command reports this problem.", one(present),
 			prometheus.Labels{"reason": string(r)})
 	}
 	gauge("leader", "1 while this machine leads.", one(s.Leader == s.ID), prometheus.Labels{"machine": s.ID})
@@ -106,13 +106,13 @@ func (c statusCollector) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	gauge("machines", "Machines with a vote.", voters, nil)
-	gauge("machines_alive", "Machines with a vote that answer, this one included.", alive, nil)
+	gauge("machines_alive", "Voting machines that respond, including this one.", alive, nil)
 	for _, ch := range s.Chains {
 		chain := prometheus.Labels{"chain": ch.ID}
 		gauge("imported", "1 from an import until an export or a foreign signature.", one(ch.Open), chain)
 		gauge("last_signed_height", "Height of the last signature of any machine.", float64(ch.Height), chain)
 		gauge("last_signed_round", "Round of the last signature of any machine.", float64(ch.Round), chain)
-		gauge("watched_height", "Newest block that was searched for foreign signatures.", float64(ch.Watched), chain)
+		gauge("watched_height", "Latest block that was searched for foreign signatures.", float64(ch.Watched), chain)
 		gauge("silence_seconds", "Time since the last vote of any machine.", ch.Silence, chain)
 		for _, n := range ch.Nodes {
 			gauge("node_connected", "1 while the node is connected.", one(n.Connected),

@@ -235,12 +235,12 @@ func (b *Base) collect(s Samples) {
 	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.", Truth(b.role.Node.Ready() == nil))
 	s.Gauge("code_missing", "1 while this program lacks the code of the next block: install the newer one.",
 		Truth(b.MissingCode() != nil))
-	s.Gauge("height", "Height of the newest final block on this node.", float64(b.Final.Height()))
-	s.Gauge("leader_height", "Newest final height that the leader is known to have.",
+	s.Gauge("height", "Height of the latest final block on this node.", float64(b.Final.Height()))
+	s.Gauge("leader_height", "Latest final height that the leader is known to have.",
 		float64(b.role.Follower.View().LeaderHeight))
-	s.Gauge("base_height", "Lowest height from which on all blocks are stored.", float64(b.Store.Base()))
+	s.Gauge("base_height", "Lowest height from which all blocks are stored.", float64(b.Store.Base()))
 	if u, err := b.Store.DiskUsage(); err == nil {
-		s.Gauge("disk_store_bytes", "Bytes that the data directory takes.", float64(u.StoreBytes))
+		s.Gauge("disk_store_bytes", "Size of the data directory in bytes.", float64(u.StoreBytes))
 		s.Gauge("disk_free_bytes", "Free bytes on the file system of the data directory.", float64(u.FreeBytes))
 	}
 }

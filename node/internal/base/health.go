@@ -130,11 +130,14 @@ func (b *Base) collectHealth(s Samples) {
 	voters := health.CountVoters(&c)
 	s.Gauge("verdict", "Verdict of `baton status` on this node: 0 is OK, 1 a warning, 2 critical.",
 		float64(c.Verdict.Level.ExitStatus()))
+	_, frozen := health.Find(c.Problems, api.ReasonFrozen) // a frozen node's view is out of date
+	s.Gauge("has_leader", "1 while this node is the leader or is in contact with a leader.",
+		Truth(c.Leader != "" && !frozen))
 	s.Gauge("voters", "Voters of the cluster, 0 before this node has joined one.", float64(voters.All))
-	s.Gauge("voters_alive", "Voters that answer this node, itself included.", float64(voters.Alive()))
+	s.Gauge("voters_alive", "Voters that respond to this node, including itself.", float64(voters.Alive()))
 	s.Gauge("failures_tolerated", "How many more voters may fail until the majority is lost; negative without one.",
 		float64(voters.Spare()))
-	s.Gauge("paused", "1 while an operator has paused the automatic changes of the members.", Truth(c.PausedUntil > 0))
+	s.Gauge("paused", "1 while an operator has paused automatic membership changes.", Truth(c.PausedUntil > 0))
 	if valid, ok := b.server.CertificateValidity(); ok {
 		s.Gauge("certificate_expiry_timestamp_seconds", "Unix time at which the TLS certificate of the API expires.",
 			float64(valid.Until.Unix()))

@@ -44,7 +44,7 @@ func newAppReport(cfg *Config) *appReport {
 		scheduledBy: counter("scheduled_messages_total",
 			"Scheduled messages that this node has executed as the leader. Postponed ones count as failed.",
 			"type", "result"),
-		loadsBy: counter("loads_total", "Fetches of data from outside by this node.", "result"),
+		loadsBy: counter("loads_total", "Fetches of external data by this node.", "result"),
 	}
 }
 

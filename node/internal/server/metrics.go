@@ -22,12 +22,12 @@ func newMetrics(s *Server) *metrics {
 		registry: prometheus.NewRegistry(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "baton_api_requests_total",
-			Help: "Requests answered, by path, method and status; status 0: " +
-				"the connection was closed before an answer.",
+			Help: "Completed requests. Status 0 means that " +
+				"the connection was closed before a response.",
 		}, []string{"path", "method", "status"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "baton_api_request_seconds",
-			Help:    "Time from the end of a request's header to the end of its answer.",
+			Help:    "Time from the end of a request's header to the end of its response.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30},
 		}, []string{"path"}),
 	}
@@ -40,7 +40,7 @@ func newMetrics(s *Server) *metrics {
 	gauge("baton_api_reads", "Running reads.", s.reads)
 	gauge("baton_api_streams", "Open event streams.", s.streams)
 	gauge("baton_api_connections", "Open connections.", s.conns.Pool)
-	gauge("baton_api_held_bytes", "Memory of request bodies and answers.", s.memory)
+	gauge("baton_api_held_bytes", "Memory used by request and response bodies.", s.memory)
 	return m
 }
 

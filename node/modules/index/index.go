@@ -228,7 +228,7 @@ func (x *Index) Collect(ch chan<- prometheus.Metric) {
 	p := x.seen
 	x.mu.Unlock()
 	s := base.Samples(ch)
-	s.Gauge("index_height", "Height of the newest block in the index database.", float64(p.height()))
+	s.Gauge("index_height", "Height of the latest block in the index database.", float64(p.height()))
 	s.Gauge("index_writer", "1 while this node writes the index database.",
 		base.Truth(x.writes() && p.cursors[cursorBlocks].writer == x.cfg.Writer))
 	desc := base.Desc("webhook_height", "Height up to which a webhook has received its events.", "name")
