@@ -57,7 +57,8 @@ put() { # put MODE FROM TO
 }
 put_renamed() { # like put, for a text about baton
 	sed -e "s/\bbaton\b/$name/g; s/\bBATON_/$(tr a-z- A-Z_ <<<"$name")_/g" \
-		-e "s/\b$name-\(chaos\|validator\)\b/baton-\1/g" "$2" >"$stage/text"
+		-e "s/\b$name-\(chaos\|validator\)\b/baton-\1/g" \
+		-e "s|github.com/$name-ha/$name/|github.com/baton-ha/baton/|g" "$2" >"$stage/text"
 	put "$1" "$stage/text" "$3"
 }
 

@@ -123,6 +123,8 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 		t.Errorf("version: %s", got)
 	}
 	mustHave(t, string(read(t, filepath.Join(dir, "DEBIAN/control"))), "Maintainer: Ann & Bob <")
+	mustHave(t, string(read(t, filepath.Join(dir, "usr/share/shop/monitoring/alerts.yml"))),
+		"https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnoleader")
 	read(t, filepath.Join(dir, "usr/share/man/man1/shop-tx-offer.1.gz"))
 	mustHave(t, output(t, "gzip", "-dc", filepath.Join(dir, "usr/share/man/man5/shop-config.5.gz")),
 		".TH shop-config 5", "limits.free_bytes", "SHOP_API_LISTEN")

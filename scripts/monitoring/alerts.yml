@@ -1,16 +1,19 @@
 # Alert rules for Prometheus. They fit clusters of any size. Each cluster needs a scrape job of its own, whose name
-# begins with "baton". TROUBLESHOOTING.md explains the reasons of baton_health.
+# begins with "baton". Each runbook_url leads to a row in TROUBLESHOOTING.md.
+#
+# A rule about the whole cluster must work while Prometheus cannot scrape some of the nodes, including the leader.
 groups:
   - name: baton
     rules:
       # The chain is stalled.
       - alert: BatonNoLeader
-        expr: max by (job) (baton_role{role="leader"}) == 0
+        expr: max by (job) (baton_has_leader) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no leader"
           description: "No transaction becomes final. `baton status` names the missing machines."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnoleader"
       - alert: BatonAllDown
         expr: max by (job) (up{job=~"baton.*"}) == 0
         for: 30s
@@ -18,6 +21,7 @@ groups:
         annotations:
           summary: "No node of {{ $labels.job }} answers"
           description: "Check the machines, and the network from Prometheus to them."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonalldown"
       - alert: BatonStalled
         expr: max by (job) (baton_health{reason="stalled"}) == 1
         for: 30s
@@ -25,6 +29,7 @@ groups:
         annotations:
           summary: "Transactions wait in {{ $labels.job }}, and no block becomes final"
           description: "Run `baton status` and `baton doctor`."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonstalled"
       - alert: BatonHalted
         expr: baton_halted == 1
         for: 30s
@@ -32,15 +37,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is halted"
           description: "Possible split brain: a second cluster is running the same chain. Run `baton recover show`."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonhalted"
 
       # The chain has lost blocks, or has begun again.
       - alert: BatonHeightFell
-        expr: max by (job) (baton_height) < max by (job) (max_over_time(baton_height[7d]))
+        # A node that is still catching up knows the leader's height, even if the leader cannot be scraped.
+        expr: >-
+          max by (job) (baton_height) < max by (job) (max_over_time(baton_height[7d]))
+          unless max by (job) (baton_leader_height) >= max by (job) (max_over_time(baton_height[7d]))
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "No node of {{ $labels.job }} has the height that the chain had before"
           description: "Stop the clients. Start the nodes that have their data, or see RECOVERY.md."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonheightfell"
 
       # A node needs an operator.
       - alert: BatonNodeFault
@@ -50,19 +60,35 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.reason }}"
           description: "`baton status` on that machine has the details and the next step."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#{{ $labels.reason }}"
       - alert: BatonNodeProblem
-        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|udp_lost|disk_low|clock|application|backup|certificate|index_behind|webhook|bridge|other_program|nondeterminism|handler|killed|query|scheduled|replica"} == 1
-        for: 10m
+        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|udp_lost|disk_low|clock|application|backup|certificate|index_behind|webhook|bridge|other_program|query|scheduled|replica"} == 1
+        # A node reports failed fetches ("application") for only 10 minutes, so the wait must be shorter than that.
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.reason }}"
           description: "`baton status` on that machine has the details and the next step."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#{{ $labels.reason }}"
+      - alert: BatonNodeIncident
+        # These reasons report an event that has already happened, so there is nothing to wait for.
+        expr: baton_health{reason=~"killed|handler|nondeterminism"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.reason }}"
+          description: "`baton status` on that machine has the details and the next step."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#{{ $labels.reason }}"
       - alert: BatonAlarm
-        expr: increase(baton_alarms_total{kind=~"election|replication|old_dir"}[15m]) > 0
+        # increase() misses an alarm that is raised between the start of a node and its first scrape.
+        expr: >-
+          increase(baton_alarms_total{kind=~"election|replication|old_dir"}[15m]) > 0
+          or baton_alarms_total{kind=~"election|replication|old_dir"} > 0
+          and on (job, instance) time() - baton_start_time_seconds < 15 * 60
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has raised an alarm of the kind {{ $labels.kind }}"
           description: "Read the errors in the log of that node."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonalarm"
       - alert: BatonNodeDown
         expr: up{job=~"baton.*"} == 0
         for: 2m
@@ -70,28 +96,38 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: "Check `systemctl status baton` there."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnodedown"
 
-      # The next failure may stop the chain.
+      # The next failure may stop the chain. The first two rules use the leader's view if the leader can be scraped,
+      # and otherwise the followers' view.
       - alert: BatonVoterSilent
-        expr: (baton_voters_alive < baton_voters) and on (job, instance) baton_role{role="leader"} == 1
+        expr: >-
+          (min by (job) (baton_voters - baton_voters_alive and baton_leading == 1)
+          or min by (job) (baton_voters - baton_voters_alive and baton_has_leader == 1)) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "A voter of {{ $labels.job }} does not answer the leader"
           description: "`baton status` names it."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonvotersilent"
       - alert: BatonNoReserve
-        expr: (baton_failures_tolerated == 0) and (baton_voters >= 3) and on (job, instance) baton_role{role="leader"} == 1
+        expr: >-
+          (max by (job) (baton_failures_tolerated and baton_leading == 1)
+          or max by (job) (baton_failures_tolerated and baton_has_leader == 1)) == 0
+          and max by (job) (baton_voters) >= 3
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: "One more failure stops {{ $labels.job }}"
           description: "Start the silent machines, or run `baton member replace`."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnoreserve"
       - alert: BatonLeaderFlapping
-        expr: sum by (job) (increase(baton_elections_won_total[10m])) > 6
+        expr: sum by (job) (increase(baton_unplanned_elections_won_total[10m])) > 6
         labels: {severity: warning}
         annotations:
           summary: "The leader of {{ $labels.job }} changes again and again"
           description: "`baton history` has the reasons, and `baton doctor` recommends a timing."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonleaderflapping"
       - alert: BatonDiskFillsUp
         expr: predict_linear(baton_disk_free_bytes[6h], 86400) < 0
         for: 1h
@@ -99,18 +135,23 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within a day"
           description: "Enlarge it, or set retention.blocks."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batondiskfillsup"
       - alert: BatonRestarts
         expr: changes(baton_start_time_seconds[15m]) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} starts again and again"
           description: "Read its log."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonrestarts"
       - alert: BatonLogLinesLost
-        expr: increase(baton_log_lines_lost_total[15m]) > 0
+        expr: >-
+          increase(baton_log_lines_lost_total[15m]) > 0
+          or baton_log_lines_lost_total > 0 and time() - baton_start_time_seconds < 15 * 60
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has lost log lines"
           description: "The reader of its log is too slow, or has ended."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonloglineslost"
       - alert: BatonBackupOld
         # A chain without blocks has nothing to back up.
         expr: >-
@@ -121,6 +162,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no good backup of the last hour"
           description: "Read `journalctl -u baton-backup` on the nodes."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupold"
       - alert: BatonBackupOld
         expr: max by (job) (baton_backup_configured) == 0
         for: 10m
@@ -128,3 +170,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} makes no backups"
           description: "Set up backups: see BACKUP.md."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupold"
+
+      # Prometheus renames a metric's label to exported_NAME if the target has a label with the same name.
+      - alert: BatonLabelConflict
+        expr: count by (job) (baton_health{exported_reason!=""} or baton_alarms_total{exported_kind!=""})
+        labels: {severity: warning}
+        annotations:
+          summary: "A target label named reason or kind interferes with the alerts for {{ $labels.job }}"
+          description: "Rename the target label, or set honor_labels: true in the scrape job."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonlabelconflict"

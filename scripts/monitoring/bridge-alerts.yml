@@ -11,12 +11,14 @@ groups:
         annotations:
           summary: "The contract of {{ $labels.bridge }} holds less than it owes"
           description: "Unless the cause is known, run `baton bridge direct pause` now: BRIDGE.md, Stop a theft."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgeshortfall"
       - alert: BatonBridgeResolved
         expr: max by (job, bridge) (changes(baton_bridge_resolutions[6h])) > 0
         labels: {severity: critical}
         annotations:
           summary: "The groups have decided a resolution of {{ $labels.bridge }}"
           description: "Unless it is yours, keys are stolen: run `baton bridge direct pause`."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgeresolved"
       - alert: BatonBridgePaymentHeld
         expr: max by (job, bridge, due) (baton_bridge_held_seconds) > 0
         labels: {severity: critical}
@@ -24,12 +26,14 @@ groups:
           summary: "A payment above a limit waits in the contract of {{ $labels.bridge }}"
           description: >-
             `baton bridge waiting` lists it. If it is a theft, run `baton bridge direct pause` and `direct stop`.
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgepaymentheld"
       - alert: BatonBridgeNewKeys
         expr: max by (job, bridge, due) (baton_bridge_new_keys_seconds) > 0
         labels: {severity: critical}
         annotations:
           summary: "New keys or a change wait for the bridge {{ $labels.bridge }}"
           description: "Check them with `baton bridge waiting`. Unless they are yours, run `baton bridge direct pause`."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgenewkeys"
       - alert: BatonBridgeDiverged
         expr: baton_bridge_diverged == 1
         for: 1m
@@ -37,12 +41,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} sees other events in the contract of {{ $labels.bridge }} than the chain has"
           description: "This can hide a theft. Unless `baton bridge audit` passes, run `baton bridge direct pause`."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgediverged"
       - alert: BatonBridgeStopped
         expr: max by (job, bridge) (baton_bridge_stopped) == 1
         labels: {severity: critical}
         annotations:
           summary: "The bridge {{ $labels.bridge }} pays nothing"
           description: "`baton bridge status` shows why: BRIDGE.md, Resolve a divergence or a shortfall."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgestopped"
       - alert: BatonBridgeListenerOutvoted
         expr: max by (job, bridge, listener) (changes(baton_bridge_listener_outvoted[6h])) > 0
         labels: {severity: critical}
@@ -50,6 +56,7 @@ groups:
           summary: "Listener {{ $labels.listener }} has voted against the others on {{ $labels.bridge }}"
           description: >-
             Run `baton bridge audit`. If it passes, check the provider of this listener, or replace its key.
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgelisteneroutvoted"
 
       # Users wait.
       - alert: BatonBridgePaused
@@ -59,6 +66,7 @@ groups:
           summary: "The contract of {{ $labels.bridge }} is paused"
           description: >-
             The pause ends by itself, so remove its cause soon: BRIDGE.md, Stop a theft.
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgepaused"
       - alert: BatonBridgeVoteWithoutQuorum
         expr: >-
           max by (job, bridge, listener) (baton_bridge_listener_ahead) > 0
@@ -71,6 +79,7 @@ groups:
           description: >-
             If `baton bridge audit` shows no waiting event, this listener has invented it. Otherwise check the other
             listeners.
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgevotewithoutquorum"
       - alert: BatonBridgeDepositsWait
         expr: >-
           max by (job, bridge) (baton_bridge_seen) > max by (job, bridge) (baton_bridge_events)
@@ -80,6 +89,7 @@ groups:
         annotations:
           summary: "Final events of {{ $labels.bridge }} are not executed"
           description: "Too few listeners work, or the chain lacks a change. See `baton bridge status`."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgedepositswait"
       - alert: BatonBridgeWithdrawalsWait
         expr: >-
           max by (job, bridge) (baton_bridge_oldest_seconds) > 3600
@@ -90,12 +100,14 @@ groups:
           summary: "A withdrawal of {{ $labels.bridge }} has been open for more than an hour"
           description: >-
             If the status page calls it open, check the approvers. If it is approved, check the submitters.
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalswait"
       - alert: BatonBridgeWithdrawalsReturn
         expr: max by (job, bridge, asset) (baton_bridge_returned_in_a_row) >= 3
         labels: {severity: warning}
         annotations:
           summary: "The withdrawals of {{ $labels.asset }} keep returning"
           description: "Its transfer may need more gas than pay_gas: BRIDGE.md, Change keys or settings."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalsreturn"
       - alert: BatonBridgeRoleFails
         expr: increase(baton_bridge_rpc_errors_total[5m]) > 0
         for: 15m
@@ -103,6 +115,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} fails again and again on {{ $labels.bridge }}"
           description: "Read its log. The usual cause is a provider."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgerolefails"
       - alert: BatonBridgeGasLow
         expr: baton_submitter_balance_gwei < 1e8
         for: 10m
@@ -110,3 +123,15 @@ groups:
         annotations:
           summary: "Submitter {{ $labels.instance }} has less than 0.1 Ether for {{ $labels.bridge }}"
           description: "Send Ether to its address, which `baton key show --json` prints."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgegaslow"
+
+      # Prometheus renames a metric's label to exported_NAME if the target has a label with the same name.
+      - alert: BatonBridgeLabelConflict
+        expr: >-
+          count by (job) (baton_bridge_events{exported_bridge!=""}
+          or baton_bridge_returned_in_a_row{exported_asset!=""} or baton_bridge_listener_ahead{exported_listener!=""})
+        labels: {severity: warning}
+        annotations:
+          summary: "A target label named bridge, asset or listener interferes with the alerts for {{ $labels.job }}"
+          description: "Rename the target label, or set honor_labels: true in the scrape job."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgelabelconflict"

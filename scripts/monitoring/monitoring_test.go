@@ -11,6 +11,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -123,9 +126,60 @@ func checkAlerts(t *testing.T, name string) {
 			t.Errorf("%s has no test", m[1])
 		}
 	}
+	checkLinks(t, read(t, rules))
 	need(t, "promtool")
 	promtool(t, "", "check", "rules", rules)
 	promtool(t, "", "test", "rules", tests)
+}
+
+// checkLinks requires that each alert links to its own row in TROUBLESHOOTING.md, or to the row of each of its reasons.
+func checkLinks(t *testing.T, rules string) {
+	t.Helper()
+	const (
+		page = "node/docs/TROUBLESHOOTING.md"
+		link = `runbook_url: "https://github.com/baton-ha/baton/blob/main/` + page + "#"
+	)
+	guide := read(t, "../../"+page)
+	for _, rule := range strings.Split(rules, "- alert: ")[1:] {
+		name, _, _ := strings.Cut(rule, "\n")
+		anchors := []string{strings.ToLower(name)}
+		if strings.Contains(rule, link+`{{ $labels.reason }}"`) {
+			anchors = strings.Split(regexp.MustCompile(`reason=~"(.*?)"`).FindStringSubmatch(rule)[1], "|")
+		} else if !strings.Contains(rule, link+anchors[0]+`"`) {
+			t.Errorf("%s does not link to its row", name)
+		}
+		for _, anchor := range anchors {
+			if !strings.Contains(guide, `| <a id="`+anchor+`">`) {
+				t.Errorf("%s links to the row %s, which does not exist", name, anchor)
+			}
+		}
+	}
+}
+
+// A node reports some reasons for only a limited time after an event. Every reason must raise an alert in that time.
+func TestAlertsFireBeforeReasonsExpire(t *testing.T) {
+	need(t, "promtool")
+	lasts := regexp.MustCompile(`TroubleLasts = (\d+) \* time.Minute`).
+		FindStringSubmatch(read(t, "../../node/internal/execution/appreport.go"))
+	if lasts == nil {
+		t.Fatal("execution.TroubleLasts is not defined in minutes")
+	}
+	minutes, err := strconv.Atoi(lasts[1])
+	must(t, err)
+	rules, err := filepath.Abs("alerts.yml")
+	must(t, err)
+	var tests strings.Builder
+	fmt.Fprintf(&tests, "rule_files: [%q]\ntests:\n", rules)
+	for _, reason := range health.Reasons() {
+		fmt.Fprintf(&tests, `- name: %s
+  interval: 1m
+  input_series: [{series: 'baton_health{job="baton", reason="%[1]s"}', values: '1x%[2]d'}]
+  promql_expr_test: [{expr: 'count(ALERTS{alertstate="firing"})', eval_time: %[2]dm, exp_samples: [{value: 1}]}]
+`, reason, minutes-1)
+	}
+	file := filepath.Join(t.TempDir(), "test.yml")
+	must(t, os.WriteFile(file, []byte(tests.String()), 0o600))
+	promtool(t, "", "test", "rules", file)
 }
 
 // prometheus is the address of a running server.
@@ -165,14 +219,28 @@ func (p prometheus) await(t *testing.T, expr string) {
 	}
 }
 
+// scrapeJobs returns several views of one cluster. The job "baton" has a target label named role, as many inventories
+// do. "baton-blindN" cannot reach node N, and "baton-conflict" has a target label that hides a label of a metric.
+func scrapeJobs(urls []string) string {
+	job := func(name, labels string, urls []string) string {
+		return fmt.Sprintf("- {job_name: %s, static_configs: [{targets: ['%s'], labels: {%s}}]}\n", name,
+			strings.ReplaceAll(strings.Join(urls, "', '"), "http://", ""), labels)
+	}
+	jobs := job("baton", "role: ledger", urls) + job("baton-conflict", "kind: metal", urls[:1])
+	for i := range urls {
+		const closedPort = "127.0.0.1:1"
+		jobs += job(fmt.Sprint("baton-blind", i+1), "", slices.Replace(slices.Clone(urls), i, i+1, closedPort))
+	}
+	return jobs
+}
+
 // startPrometheus scrapes the nodes. The rules fire at once: promtool has tested how long they wait.
 func startPrometheus(t *testing.T, port int, urls []string) prometheus {
 	t.Helper()
 	dir, p := t.TempDir(), prometheus(fmt.Sprintf("127.0.0.1:%d", port))
 	rules := regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAllString(read(t, "alerts.yml"), "")
-	settings := fmt.Sprintf("global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [alerts.yml]\n"+
-		"scrape_configs: [{job_name: baton, static_configs: [{targets: ['%s']}]}]\n",
-		strings.ReplaceAll(strings.Join(urls, "', '"), "http://", ""))
+	settings := "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [alerts.yml]\n" +
+		"scrape_configs:\n" + scrapeJobs(urls)
 	must(t, os.WriteFile(filepath.Join(dir, "alerts.yml"), []byte(rules), 0o600))
 	must(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(settings), 0o600))
 	l := launch.New()
@@ -200,20 +268,53 @@ func TestRealPrometheus(t *testing.T) {
 	must(t, c.Nodes[2].Configure("limits", "free_bytes", 1<<50))
 	must(t, launch.Start(c.Nodes...))
 	p := startPrometheus(t, base+3*launch.PortStep, c.URLs())
-	firing := func(alert string) string { return `ALERTS{alertstate="firing",alertname=` + alert + `}` }
-	p.await(t, `count(baton_voters_alive == 3) == 3`)
+	firing := func(alert string) string { return `ALERTS{alertstate="firing",job="baton",alertname=` + alert + `}` }
+	third := `instance="` + strings.TrimPrefix(c.Nodes[2].URL, "http://") + `"`
+	p.await(t, `count(baton_voters_alive{job="baton"} == 3) == 3`)
 	p.await(t, firing(`"BatonNoReserve"`)) // a voter without disk space does not count
-	p.await(t, firing(`"BatonNodeFault",reason="disk_full",instance="`+c.Nodes[2].URL[len("http://"):]+`"`))
+	p.await(t, firing(`"BatonNodeFault",reason="disk_full",`+third))
 	p.await(t, firing(`"BatonBackupOld"`))
-	p.await(t, `count(ALERTS{alertname!~"BatonDiskFillsUp|BatonLeaderFlapping"}) == 3`)
+	p.await(t, `count(ALERTS{job="baton",alertname!~"BatonDiskFillsUp|BatonLeaderFlapping"}) == 3`)
+	p.await(t, `ALERTS{job="baton-conflict",alertname="BatonLabelConflict"}`)
+
+	// One of the blind jobs cannot scrape the leader. It reports the real problem, but no missing leader.
+	p.await(t, `count(ALERTS{job=~"baton-blind.",alertname="BatonNoReserve"}) == 3
+		and on () count(max by (job) (baton_leading{job=~"baton-blind."}) == 0) == 1
+		unless on () ALERTS{alertname="BatonNoLeader"}`)
 
 	metrics, err := c.Nodes[0].Get(t.Context(), "/metrics")
 	must(t, err)
 	promtool(t, string(metrics), "check", "metrics")
-	board := read(t, "grafana.json")
+	checkListed(t, string(metrics))
+	checkQueries(t, p)
+
+	// The supervisor restarts a worker that the kernel has killed.
+	var status api.Status
+	must(t, c.Nodes[2].GetJSON(t.Context(), time.Minute, "/v1/status", &status))
+	worker, err := os.FindProcess(status.PID)
+	must(t, err)
+	must(t, worker.Kill())
+	p.await(t, firing(`"BatonNodeIncident",reason="killed",`+third))
+
+	c.Nodes[2].Kill()
+	p.await(t, firing(`"BatonNodeDown"`))
+	p.await(t, firing(`"BatonVoterSilent"`))
+	p.await(t, `count(ALERTS{job=~"baton-blind.",alertname="BatonVoterSilent"}) == 3`)
+	c.Nodes[1].Kill()
+	p.await(t, firing(`"BatonNoLeader"`))
+	p.await(t, firing(`"BatonNodeFault",reason="no_majority"`))
+}
+
+// checkQueries requires that the nodes export the metrics that the rules and the dashboard use, and that Prometheus
+// accepts the dashboard's queries.
+func checkQueries(t *testing.T, p prometheus) {
+	t.Helper()
+	board, declared := read(t, "grafana.json"), declaredMetrics(t)
 	for _, name := range regexp.MustCompile(`\b(baton|process)_\w+`).FindAllString(board+read(t, "alerts.yml"), -1) {
-		if name != "baton_halted" { // only a halted node exports it
+		if name != "baton_halted" && name != "baton_certificate_expiry_timestamp_seconds" {
 			p.await(t, name)
+		} else if _, ok := declared[name]; !ok { // these nodes are not halted, and do not use TLS
+			t.Errorf("there is no metric %s", name)
 		}
 	}
 	var parsed struct {
@@ -227,11 +328,4 @@ func TestRealPrometheus(t *testing.T) {
 			must(t, err)
 		}
 	}
-
-	c.Nodes[2].Kill()
-	p.await(t, firing(`"BatonNodeDown"`))
-	p.await(t, firing(`"BatonVoterSilent"`))
-	c.Nodes[1].Kill()
-	p.await(t, firing(`"BatonNoLeader"`))
-	p.await(t, firing(`"BatonNodeFault",reason="no_majority"`))
 }

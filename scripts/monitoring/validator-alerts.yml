@@ -10,6 +10,7 @@ groups:
         annotations:
           summary: "Another signer has used the key of {{ $labels.job }}"
           description: "Stop it and delete its key. `baton-validator status` shows the height of its vote."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorothersigner"
 
       # The validator misses blocks, whatever the cause is.
       - alert: ValidatorNotSigning
@@ -19,6 +20,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} does not sign {{ $labels.chain }}"
           description: "`baton-validator status` has the reason."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatornotsigning"
       - alert: ValidatorAllDown
         expr: max by (job) (up{job=~"validator.*"}) == 0
         for: 30s
@@ -26,6 +28,7 @@ groups:
         annotations:
           summary: "No signer of {{ $labels.job }} answers"
           description: "Check the machines, and the network from Prometheus to them."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatoralldown"
 
       # One signer needs an operator. The others may still sign.
       - alert: ValidatorFault
@@ -35,6 +38,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} signs nothing: {{ $labels.reason }}"
           description: "Run `baton-validator status` there."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorfault"
       - alert: ValidatorWarning
         expr: baton_validator_problem{reason=~"performance|machine_down|members|other_key|node_down|unwatched"} == 1
         for: 5m
@@ -42,6 +46,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.reason }}"
           description: "Run `baton-validator status` there."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorwarning"
       - alert: ValidatorSignerDown
         expr: up{job=~"validator.*"} == 0
         for: 2m
@@ -49,6 +54,7 @@ groups:
         annotations:
           summary: "The signer {{ $labels.instance }} does not answer"
           description: "The next failure may stop the validator."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorsignerdown"
 
       # The validator signs, but not always in time.
       - alert: ValidatorMissesVotes
@@ -58,6 +64,7 @@ groups:
         annotations:
           summary: "Requests for {{ $labels.chain }} get no decision"
           description: "Check the network between the machines, and raftify.performance."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatormissesvotes"
       - alert: ValidatorSlow
         expr: histogram_quantile(0.9, sum by (job, chain, le) (rate(baton_validator_decision_seconds_bucket[5m]))) > 0.5
         for: 10m
@@ -65,3 +72,15 @@ groups:
         annotations:
           summary: "Decisions for {{ $labels.chain }} are slow"
           description: "Votes may come too late for their block. Check the disks and the network."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorslow"
+
+      # Prometheus renames a metric's label to exported_NAME if the target has a label with the same name.
+      - alert: ValidatorLabelConflict
+        expr: >-
+          count by (job) (baton_validator_problem{exported_reason!=""}
+          or baton_validator_requests_total{exported_result!=""} or baton_validator_requests_total{exported_chain!=""})
+        labels: {severity: warning}
+        annotations:
+          summary: "A target label named reason, result or chain interferes with the alerts for {{ $labels.job }}"
+          description: "Rename the target label, or set honor_labels: true in the scrape job."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorlabelconflict"

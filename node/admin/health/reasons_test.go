@@ -54,7 +54,8 @@ func reasonTable(t *testing.T) string {
 		if page, _, _ := strings.Cut(k.guide, "#"); page != "" {
 			advice += fmt.Sprintf(" See [%s](%s).", page, k.guide)
 		}
-		fmt.Fprintf(&table, "| %s | %s | %s |\n", name, k.cause, advice)
+		// The alerts in scripts/monitoring link to the anchor.
+		fmt.Fprintf(&table, "| <a id=%q></a>%s | %s | %s |\n", k.reason, name, k.cause, advice)
 	}
 	return table.String()
 }

@@ -3,7 +3,9 @@ rule_files: [../alerts.yml]
 tests:
   - interval: 1m
     input_series:
-      - {series: 'baton_role{job="baton", instance="a", role="leader"}', values: '1x9 0x20'}
+      # The leader is never scraped, and b is cut off.
+      - {series: 'baton_has_leader{job="baton", instance="a"}', values: '1x9 0x20'}
+      - {series: 'baton_has_leader{job="baton", instance="b"}', values: '0x30'}
     alert_rule_test:
       - {alertname: BatonNoLeader, eval_time: 5m}
       - alertname: BatonNoLeader
@@ -13,6 +15,7 @@ tests:
             exp_annotations:
               summary: "baton has no leader"
               description: "No transaction becomes final. `baton status` names the missing machines."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnoleader"
   - interval: 1m
     input_series:
       - {series: 'up{job="baton", instance="a"}', values: '1x9 0x20'}
@@ -26,6 +29,7 @@ tests:
             exp_annotations:
               summary: "No node of baton answers"
               description: "Check the machines, and the network from Prometheus to them."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonalldown"
   - interval: 1m
     input_series:
       - {series: 'baton_health{job="baton", instance="a", reason="stalled"}', values: '0x9 1x20'}
@@ -38,6 +42,7 @@ tests:
             exp_annotations:
               summary: "Transactions wait in baton, and no block becomes final"
               description: "Run `baton status` and `baton doctor`."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonstalled"
   # One node that begins again with an empty data directory is no reason for the alert.
   - interval: 1m
     input_series:
@@ -52,6 +57,7 @@ tests:
             exp_annotations:
               summary: "No node of baton has the height that the chain had before"
               description: "Stop the clients. Start the nodes that have their data, or see RECOVERY.md."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonheightfell"
   - interval: 1m
     input_series:
       - {series: 'baton_halted{job="baton", instance="a"}', values: '_x10 1x20'}
@@ -64,6 +70,7 @@ tests:
             exp_annotations:
               summary: "a is halted"
               description: "Possible split brain: a second cluster is running the same chain. Run `baton recover show`."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonhalted"
   - interval: 1m
     input_series:
       - {series: 'baton_health{job="baton", instance="a", reason="disk_full"}', values: '0x9 1x20'}
@@ -76,11 +83,12 @@ tests:
             exp_annotations:
               summary: "a reports disk_full"
               description: "`baton status` on that machine has the details and the next step."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#disk_full"
   - interval: 1m
     input_series:
       - {series: 'baton_health{job="baton", instance="a", reason="udp_lost"}', values: '1x30'}
     alert_rule_test:
-      - {alertname: BatonNodeProblem, eval_time: 5m}
+      - {alertname: BatonNodeProblem, eval_time: 4m}
       - alertname: BatonNodeProblem
         eval_time: 12m
         exp_alerts:
@@ -88,6 +96,7 @@ tests:
             exp_annotations:
               summary: "a reports udp_lost"
               description: "`baton status` on that machine has the details and the next step."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#udp_lost"
   - interval: 1m
     input_series:
       - {series: 'baton_alarms_total{job="baton", instance="a", kind="election"}', values: '0x9 1x20'}
@@ -100,6 +109,7 @@ tests:
             exp_annotations:
               summary: "a has raised an alarm of the kind election"
               description: "Read the errors in the log of that node."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonalarm"
   - interval: 1m
     input_series:
       - {series: 'up{job="baton", instance="a"}', values: '1x9 0x20'}
@@ -112,9 +122,10 @@ tests:
             exp_annotations:
               summary: "a does not answer"
               description: "Check `systemctl status baton` there."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnodedown"
   - interval: 1m
     input_series:
-      - {series: 'baton_role{job="baton", instance="a", role="leader"}', values: '1x30'}
+      - {series: 'baton_leading{job="baton", instance="a"}', values: '1x30'}
       - {series: 'baton_voters{job="baton", instance="a"}', values: '5x30'}
       - {series: 'baton_voters_alive{job="baton", instance="a"}', values: '5x9 4x20'}
     alert_rule_test:
@@ -122,13 +133,14 @@ tests:
       - alertname: BatonVoterSilent
         eval_time: 12m
         exp_alerts:
-          - exp_labels: {job: baton, instance: a, severity: warning}
+          - exp_labels: {job: baton, severity: warning}
             exp_annotations:
               summary: "A voter of baton does not answer the leader"
               description: "`baton status` names it."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonvotersilent"
   - interval: 1m
     input_series:
-      - {series: 'baton_role{job="baton", instance="a", role="leader"}', values: '1x30'}
+      - {series: 'baton_leading{job="baton", instance="a"}', values: '1x30'}
       - {series: 'baton_voters{job="baton", instance="a"}', values: '3x30'}
       - {series: 'baton_failures_tolerated{job="baton", instance="a"}', values: '1x9 0x20'}
     alert_rule_test:
@@ -136,13 +148,14 @@ tests:
       - alertname: BatonNoReserve
         eval_time: 22m
         exp_alerts:
-          - exp_labels: {job: baton, instance: a, severity: critical}
+          - exp_labels: {job: baton, severity: critical}
             exp_annotations:
               summary: "One more failure stops baton"
               description: "Start the silent machines, or run `baton member replace`."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnoreserve"
   - interval: 1m
     input_series:
-      - {series: 'baton_elections_won_total{job="baton", instance="a"}', values: '0 1x9 2+1x20'}
+      - {series: 'baton_unplanned_elections_won_total{job="baton", instance="a"}', values: '0 1x9 2+1x20'}
     alert_rule_test:
       - {alertname: BatonLeaderFlapping, eval_time: 9m}
       - alertname: BatonLeaderFlapping
@@ -152,6 +165,7 @@ tests:
             exp_annotations:
               summary: "The leader of baton changes again and again"
               description: "`baton history` has the reasons, and `baton doctor` recommends a timing."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonleaderflapping"
   - interval: 1m
     input_series:
       - {series: 'baton_disk_free_bytes{job="baton", instance="a"}', values: '1000-1x90'}
@@ -164,6 +178,7 @@ tests:
             exp_annotations:
               summary: "The disk of a will be full within a day"
               description: "Enlarge it, or set retention.blocks."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batondiskfillsup"
   - interval: 1m
     input_series:
       - {series: 'baton_start_time_seconds{job="baton", instance="a"}', values: '1x9 2+1x20'}
@@ -176,6 +191,7 @@ tests:
             exp_annotations:
               summary: "a starts again and again"
               description: "Read its log."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonrestarts"
   - interval: 1m
     input_series:
       - {series: 'baton_log_lines_lost_total{job="baton", instance="a"}', values: '0x9 7x20'}
@@ -188,6 +204,7 @@ tests:
             exp_annotations:
               summary: "a has lost log lines"
               description: "The reader of its log is too slow, or has ended."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonloglineslost"
   - interval: 1m
     input_series:
       - {series: 'baton_backup_timestamp_seconds{job="baton", instance="a"}', values: '0x280'}
@@ -203,6 +220,7 @@ tests:
             exp_annotations:
               summary: "baton has no good backup of the last hour"
               description: "Read `journalctl -u baton-backup` on the nodes."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupold"
       - {alertname: BatonBackupOld, eval_time: 4h}
   - interval: 1m
     input_series:
@@ -223,3 +241,98 @@ tests:
             exp_annotations:
               summary: "baton makes no backups"
               description: "Set up backups: see BACKUP.md."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupold"
+  - interval: 1m
+    input_series:
+      - {series: 'baton_health{job="baton", reason="x"}', values: '0x9'}
+      - {series: 'baton_health{job="baton", reason="y", exported_reason="x"}', values: '_x10 0x9'}
+    alert_rule_test:
+      - {alertname: BatonLabelConflict, eval_time: 5m}
+      - alertname: BatonLabelConflict
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: warning}
+            exp_annotations:
+              summary: "A target label named reason or kind interferes with the alerts for baton"
+              description: "Rename the target label, or set honor_labels: true in the scrape job."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonlabelconflict"
+  - interval: 1m
+    input_series:
+      - {series: 'baton_alarms_total{job="baton", kind="x"}', values: '0x9'}
+      - {series: 'baton_alarms_total{job="baton", kind="y", exported_kind="x"}', values: '_x10 0x9'}
+    alert_rule_test:
+      - {alertname: BatonLabelConflict, eval_time: 5m}
+      - alertname: BatonLabelConflict
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: warning}
+            exp_annotations:
+              summary: "A target label named reason or kind interferes with the alerts for baton"
+              description: "Rename the target label, or set honor_labels: true in the scrape job."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonlabelconflict"
+  # A killed worker is reported at once.
+  - interval: 1m
+    input_series:
+      - {series: 'baton_health{job="baton", instance="a", reason="killed"}', values: '0x4 1x9 0x9'}
+    alert_rule_test:
+      - {alertname: BatonNodeIncident, eval_time: 4m}
+      - {alertname: BatonNodeIncident, eval_time: 16m}
+      - alertname: BatonNodeIncident
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, reason: killed, severity: warning}
+            exp_annotations:
+              summary: "a reports killed"
+              description: "`baton status` on that machine has the details and the next step."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#killed"
+  # Only a node that is catching up can be scraped. No blocks are lost.
+  - interval: 1m
+    input_series:
+      - {series: 'baton_height{job="baton", instance="a"}', values: '500x9 stale'}
+      - {series: 'baton_height{job="baton", instance="b"}', values: '1+1x30'}
+      - {series: 'baton_leader_height{job="baton", instance="b"}', values: '500x30'}
+    alert_rule_test:
+      - {alertname: BatonHeightFell, eval_time: 20m}
+  # An alarm and lost log lines before the first scrape.
+  - interval: 1m
+    input_series:
+      - {series: 'baton_alarms_total{job="baton", instance="a", kind="election"}', values: '1x30'}
+      - {series: 'baton_log_lines_lost_total{job="baton", instance="a"}', values: '7x30'}
+      - {series: 'baton_start_time_seconds{job="baton", instance="a"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: BatonAlarm, eval_time: 20m}
+      - {alertname: BatonLogLinesLost, eval_time: 20m}
+      - alertname: BatonAlarm
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, kind: election, severity: critical}
+            exp_annotations:
+              summary: "a has raised an alarm of the kind election"
+              description: "Read the errors in the log of that node."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonalarm"
+      - alertname: BatonLogLinesLost
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: baton, instance: a, severity: warning}
+            exp_annotations:
+              summary: "a has lost log lines"
+              description: "The reader of its log is too slow, or has ended."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonloglineslost"
+  # The leader's view counts while it is scraped. The wait continues when only a follower can be scraped.
+  - interval: 1m
+    input_series:
+      - {series: 'baton_leading{job="baton", instance="a"}', values: '1x19 stale'}
+      - {series: 'baton_failures_tolerated{job="baton", instance="a"}', values: '1x14 0x4 stale'}
+      - {series: 'baton_has_leader{job="baton", instance="b"}', values: '1x30'}
+      - {series: 'baton_failures_tolerated{job="baton", instance="b"}', values: '0x14 1x4 0x10'}
+      - {series: 'baton_voters{job="baton", instance="b"}', values: '3x30'}
+    alert_rule_test:
+      - {alertname: BatonNoReserve, eval_time: 14m}
+      - alertname: BatonNoReserve
+        eval_time: 26m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: critical}
+            exp_annotations:
+              summary: "One more failure stops baton"
+              description: "Start the silent machines, or run `baton member replace`."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnoreserve"

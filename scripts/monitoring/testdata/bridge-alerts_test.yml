@@ -14,6 +14,7 @@ tests:
             exp_annotations:
               summary: "The contract of eth holds less than it owes"
               description: "Unless the cause is known, run `baton bridge direct pause` now: BRIDGE.md, Stop a theft."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgeshortfall"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_resolutions{job="baton", instance="a", bridge="eth"}'
@@ -27,6 +28,7 @@ tests:
             exp_annotations:
               summary: "The groups have decided a resolution of eth"
               description: "Unless it is yours, keys are stolen: run `baton bridge direct pause`."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgeresolved"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_held_seconds{job="baton", instance="a", bridge="eth", due="7"}'
@@ -41,6 +43,7 @@ tests:
               summary: "A payment above a limit waits in the contract of eth"
               description: >-
                 `baton bridge waiting` lists it. If it is a theft, run `baton bridge direct pause` and `direct stop`.
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgepaymentheld"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_new_keys_seconds{job="baton", instance="a", bridge="eth", due="7"}'
@@ -55,6 +58,7 @@ tests:
               summary: "New keys or a change wait for the bridge eth"
               description: >-
                 Check them with `baton bridge waiting`. Unless they are yours, run `baton bridge direct pause`.
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgenewkeys"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_diverged{job="baton", instance="a", bridge="eth"}'
@@ -68,6 +72,7 @@ tests:
             exp_annotations:
               summary: "a sees other events in the contract of eth than the chain has"
               description: "This can hide a theft. Unless `baton bridge audit` passes, run `baton bridge direct pause`."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgediverged"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_stopped{job="baton", instance="a", bridge="eth"}'
@@ -81,6 +86,7 @@ tests:
             exp_annotations:
               summary: "The bridge eth pays nothing"
               description: "`baton bridge status` shows why: BRIDGE.md, Resolve a divergence or a shortfall."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgestopped"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_listener_outvoted{job="baton", instance="a", bridge="eth", listener="0x01"}'
@@ -97,6 +103,7 @@ tests:
               summary: "Listener 0x01 has voted against the others on eth"
               description: >-
                 Run `baton bridge audit`. If it passes, check the provider of this listener, or replace its key.
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgelisteneroutvoted"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_paused_seconds{job="baton", instance="a", bridge="eth"}'
@@ -111,6 +118,7 @@ tests:
               summary: "The contract of eth is paused"
               description: >-
                 The pause ends by itself, so remove its cause soon: BRIDGE.md, Stop a theft.
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgepaused"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_listener_ahead{job="baton", instance="a", bridge="eth", listener="0x01"}'
@@ -130,6 +138,7 @@ tests:
               description: >-
                 If `baton bridge audit` shows no waiting event, this listener has invented it. Otherwise check the
                 other listeners.
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgevotewithoutquorum"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_seen{job="baton", instance="a", bridge="eth"}'
@@ -145,6 +154,7 @@ tests:
             exp_annotations:
               summary: "Final events of eth are not executed"
               description: "Too few listeners work, or the chain lacks a change. See `baton bridge status`."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgedepositswait"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_oldest_seconds{job="baton", instance="a", bridge="eth"}'
@@ -161,6 +171,7 @@ tests:
               summary: "A withdrawal of eth has been open for more than an hour"
               description: >-
                 If the status page calls it open, check the approvers. If it is approved, check the submitters.
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalswait"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_rpc_errors_total{job="baton", instance="a", bridge="eth"}'
@@ -174,6 +185,7 @@ tests:
             exp_annotations:
               summary: "a fails again and again on eth"
               description: "Read its log. The usual cause is a provider."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgerolefails"
   - interval: 1m
     input_series:
       - series: 'baton_submitter_balance_gwei{job="baton", instance="a", bridge="eth"}'
@@ -187,6 +199,7 @@ tests:
             exp_annotations:
               summary: "Submitter a has less than 0.1 Ether for eth"
               description: "Send Ether to its address, which `baton key show --json` prints."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgegaslow"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_returned_in_a_row{job="baton", instance="a", bridge="eth", asset="T"}'
@@ -200,3 +213,46 @@ tests:
             exp_annotations:
               summary: "The withdrawals of T keep returning"
               description: "Its transfer may need more gas than pay_gas: BRIDGE.md, Change keys or settings."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalsreturn"
+  - interval: 1m
+    input_series:
+      - {series: 'baton_bridge_events{job="baton", bridge="x"}', values: '0x9'}
+      - {series: 'baton_bridge_events{job="baton", bridge="y", exported_bridge="x"}', values: '_x10 0x9'}
+    alert_rule_test:
+      - {alertname: BatonBridgeLabelConflict, eval_time: 5m}
+      - alertname: BatonBridgeLabelConflict
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: warning}
+            exp_annotations:
+              summary: "A target label named bridge, asset or listener interferes with the alerts for baton"
+              description: "Rename the target label, or set honor_labels: true in the scrape job."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgelabelconflict"
+  - interval: 1m
+    input_series:
+      - {series: 'baton_bridge_returned_in_a_row{job="baton", asset="x"}', values: '0x9'}
+      - {series: 'baton_bridge_returned_in_a_row{job="baton", asset="y", exported_asset="x"}', values: '_x10 0x9'}
+    alert_rule_test:
+      - {alertname: BatonBridgeLabelConflict, eval_time: 5m}
+      - alertname: BatonBridgeLabelConflict
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: warning}
+            exp_annotations:
+              summary: "A target label named bridge, asset or listener interferes with the alerts for baton"
+              description: "Rename the target label, or set honor_labels: true in the scrape job."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgelabelconflict"
+  - interval: 1m
+    input_series:
+      - {series: 'baton_bridge_listener_ahead{job="baton", listener="x"}', values: '0x9'}
+      - {series: 'baton_bridge_listener_ahead{job="baton", listener="y", exported_listener="x"}', values: '_x10 0x9'}
+    alert_rule_test:
+      - {alertname: BatonBridgeLabelConflict, eval_time: 5m}
+      - alertname: BatonBridgeLabelConflict
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: warning}
+            exp_annotations:
+              summary: "A target label named bridge, asset or listener interferes with the alerts for baton"
+              description: "Rename the target label, or set honor_labels: true in the scrape job."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgelabelconflict"

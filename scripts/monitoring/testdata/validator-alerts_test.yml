@@ -14,6 +14,7 @@ tests:
             exp_annotations:
               summary: "validator does not sign hub"
               description: "`baton-validator status` has the reason."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatornotsigning"
   - interval: 1m
     input_series:
       - {series: 'up{job="validator", instance="a"}', values: '1x9 0x30'}
@@ -27,6 +28,7 @@ tests:
             exp_annotations:
               summary: "No signer of validator answers"
               description: "Check the machines, and the network from Prometheus to them."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatoralldown"
   - interval: 1m
     input_series:
       - {series: 'baton_validator_problem{job="validator", instance="a", reason="no_leader"}', values: '0x9 1x30'}
@@ -39,6 +41,7 @@ tests:
             exp_annotations:
               summary: "a signs nothing: no_leader"
               description: "Run `baton-validator status` there."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorfault"
   - interval: 1m
     input_series:
       - {series: 'baton_validator_problem{job="validator", instance="a", reason="performance"}', values: '0x9 1x30'}
@@ -51,6 +54,7 @@ tests:
             exp_annotations:
               summary: "a reports performance"
               description: "Run `baton-validator status` there."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorwarning"
   - interval: 1m
     input_series:
       - {series: 'up{job="validator", instance="a"}', values: '1x9 0x30'}
@@ -63,6 +67,7 @@ tests:
             exp_annotations:
               summary: "The signer a does not answer"
               description: "The next failure may stop the validator."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorsignerdown"
   - interval: 1m
     input_series:
       - {series: 'baton_validator_requests_total{job="validator", instance="a", chain="hub", result="missed"}', values: '0x9 5+5x30'}
@@ -75,6 +80,7 @@ tests:
             exp_annotations:
               summary: "Requests for hub get no decision"
               description: "Check the network between the machines, and raftify.performance."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatormissesvotes"
   - interval: 1m
     input_series:
       - {series: 'baton_validator_decision_seconds_bucket{job="validator", instance="a", chain="hub", le="0.512"}', values: '0+10x9 90x30'}
@@ -89,6 +95,7 @@ tests:
             exp_annotations:
               summary: "Decisions for hub are slow"
               description: "Votes may come too late for their block. Check the disks and the network."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorslow"
   - interval: 1m
     input_series:
       - {series: 'baton_validator_problem{job="validator", instance="a", reason="foreign_signature"}', values: '0x9 1x30'}
@@ -101,3 +108,46 @@ tests:
             exp_annotations:
               summary: "Another signer has used the key of validator"
               description: "Stop it and delete its key. `baton-validator status` shows the height of its vote."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorothersigner"
+  - interval: 1m
+    input_series:
+      - {series: 'baton_validator_problem{job="validator", reason="x"}', values: '0x9'}
+      - {series: 'baton_validator_problem{job="validator", reason="y", exported_reason="x"}', values: '_x10 0x9'}
+    alert_rule_test:
+      - {alertname: ValidatorLabelConflict, eval_time: 5m}
+      - alertname: ValidatorLabelConflict
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: validator, severity: warning}
+            exp_annotations:
+              summary: "A target label named reason, result or chain interferes with the alerts for validator"
+              description: "Rename the target label, or set honor_labels: true in the scrape job."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorlabelconflict"
+  - interval: 1m
+    input_series:
+      - {series: 'baton_validator_requests_total{job="validator", result="x"}', values: '0x9'}
+      - {series: 'baton_validator_requests_total{job="validator", result="y", exported_result="x"}', values: '_x10 0x9'}
+    alert_rule_test:
+      - {alertname: ValidatorLabelConflict, eval_time: 5m}
+      - alertname: ValidatorLabelConflict
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: validator, severity: warning}
+            exp_annotations:
+              summary: "A target label named reason, result or chain interferes with the alerts for validator"
+              description: "Rename the target label, or set honor_labels: true in the scrape job."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorlabelconflict"
+  - interval: 1m
+    input_series:
+      - {series: 'baton_validator_requests_total{job="validator", chain="x"}', values: '0x9'}
+      - {series: 'baton_validator_requests_total{job="validator", chain="y", exported_chain="x"}', values: '_x10 0x9'}
+    alert_rule_test:
+      - {alertname: ValidatorLabelConflict, eval_time: 5m}
+      - alertname: ValidatorLabelConflict
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: validator, severity: warning}
+            exp_annotations:
+              summary: "A target label named reason, result or chain interferes with the alerts for validator"
+              description: "Rename the target label, or set honor_labels: true in the scrape job."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorlabelconflict"
