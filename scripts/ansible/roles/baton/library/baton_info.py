@@ -38,7 +38,6 @@ def cluster_view(module, program):
     status = json.loads(module.run_command([program, "status", "--json"])[1] or "{}")
     own = next((node for node in status.get("nodes", []) if node["id"] == status.get("id")), {})
     return {
-        "responds": "id" in status,
         "in_cluster": status.get("config_version", 0) > 0,
         "has_leader": bool(status.get("leader")),
         "has_left": own.get("held", False),
@@ -57,7 +56,7 @@ def main():
         "running": module.run_command(["systemctl", "is-active", program + ".service"])[0] == 0,
         "certificate": certificate(config_dir),
         "id": "", "address": "", "chain": "",
-        "responds": False, "in_cluster": False, "has_leader": False, "has_left": False, "pending_restart": [],
+        "in_cluster": False, "has_leader": False, "has_left": False, "pending_restart": [],
     }
     if info["configured"]:
         try:

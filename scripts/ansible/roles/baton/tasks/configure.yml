@@ -70,7 +70,7 @@
   ansible.builtin.command: "{{ baton_program }} reload --json"
   register: baton_reload
   changed_when: baton_reload.rc == 0 and (baton_reload.stdout | from_json).changed | length > 0
-  when: baton_node.responds
+  when: baton_node.running
 
 - name: Start the node and its backup timer
   ansible.builtin.systemd:

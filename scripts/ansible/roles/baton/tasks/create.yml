@@ -26,6 +26,7 @@
       delegate_to: "{{ item }}"
       register: baton_others
       ignore_unreachable: true
+      any_errors_fatal: false # otherwise an unreachable member ends the play in spite of ignore_unreachable
 
     - name: Check that the cluster is running
       ansible.builtin.assert:
