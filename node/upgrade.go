@@ -30,7 +30,15 @@ func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) e
 	if err := n.upgrades.CheckProposal(ctx, version); err != nil {
 		return api.Rejected(err.Error())
 	}
+	for _, warning := range n.UpgradeWarnings(version) { // with Config.UpgradeTo, no command prints them
+		n.log.Warn().Str("version", version).Str("warning", warning).Msg("proposing a version despite a warning")
+	}
 	return n.submitUpgrade(ctx, chain.UpgradeMessage{Type: chain.ProposeUpgrade, Version: version, Force: force})
+}
+
+// UpgradeWarnings implements server.AdminBackend.
+func (n *Node) UpgradeWarnings(version string) []string {
+	return n.ex.UpgradeWarnings(n.finals.State(), version)
 }
 
 // RehearseUpgrade implements server.AdminBackend. On the leader it would take time from the clients, so it needs force

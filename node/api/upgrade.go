@@ -81,6 +81,13 @@ type UpgradeRequest struct {
 	Force bool `json:"force,omitempty"`
 }
 
+// UpgradeResult is the response to POST /upgrade on the admin socket.
+type UpgradeResult struct {
+	Upgrade
+	// Warnings describes risky changes in the proposed version, such as a dropped admission check.
+	Warnings []string `json:"warnings,omitempty"`
+}
+
 // UpgradeEvent describes a step of an upgrade that a final block decided.
 type UpgradeEvent struct {
 	// Change is proposed, confirmed, canceled, initiated (the last block of the old version is final) or activated (the
@@ -122,6 +129,8 @@ type Rehearsal struct {
 	SwitchMicros int64 `json:"switch_us"`
 	// Migration is absent unless the version changes the state over many blocks.
 	Migration *MigrationEstimate `json:"migration,omitempty"`
+	// Warnings describes risky changes in the version, such as a dropped admission check.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // MigrationEstimate is the work of a version's migrations on the newest state.

@@ -1,6 +1,9 @@
 package chain
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+)
 
 // OnAdmit returns a [Handler] that calls admit for each client transaction before its messages run. That includes
 // built-in messages such as [AddKey] and [Noop], and withdrawals to another chain. Use it for a fee, an allowlist, or a
@@ -86,4 +89,19 @@ func admitOf(app App) func(*Context, TxInfo) error {
 		return ledger.chargeFee
 	}
 	return nil
+}
+
+// UpgradeWarnings returns what an operator should know before the chain switches from a state to a version. The only
+// such change is a dropped admission check, which a rehearsal cannot reveal, because it replays accepted transactions.
+func (e *Executor) UpgradeWarnings(s *State, version string) []string {
+	running, next := e.codeFor(s.ChainVersion()), e.codeFor(version)
+	switch {
+	case running != nil && running.admit == nil, next != nil && next.admit != nil:
+		return nil
+	case running == nil || next == nil:
+		return []string{fmt.Sprintf("cannot check whether version %s drops the admission check (chain.OnAdmit) of %s: "+
+			"run `upgrade rehearse` on a node whose program contains both versions", version, s.ChainVersion())}
+	}
+	return []string{fmt.Sprintf("version %s drops the admission check (chain.OnAdmit) of %s: its fees and access "+
+		"control will no longer apply", version, s.ChainVersion())}
 }

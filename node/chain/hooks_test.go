@@ -134,3 +134,25 @@ func TestHooksDoNotHideOpaqueMessages(t *testing.T) {
 		t.Errorf("the opaque message types are %q", d.Opaque)
 	}
 }
+
+func TestUpgradeWarnings(t *testing.T) {
+	admit := OnAdmit(AdmitDefault)
+	_, s := newChain(t, upgradeGenesis(nil), newHooked("a"))
+	for name, test := range map[string]struct {
+		apps []App
+		want string
+	}{
+		"kept":            {[]App{newHooked("a", admit), newHooked("b", admit)}, "[]"},
+		"added":           {[]App{newHooked("a"), newHooked("b", admit)}, "[]"},
+		"never had":       {[]App{newHooked("a"), newHooked("b")}, "[]"},
+		"dropped":         {[]App{newHooked("a", admit), newHooked("b")}, "[version b drops"},
+		"only old":        {[]App{newHooked("a", admit)}, "[cannot check"},
+		"only new":        {[]App{newHooked("b")}, "[cannot check"},
+		"only new, admit": {[]App{newHooked("b", admit)}, "[]"},
+	} {
+		got := newExecutor(t, upgradeGenesis(nil), test.apps...).UpgradeWarnings(s, "b")
+		if !strings.HasPrefix(fmt.Sprint(got), test.want) {
+			t.Errorf("%s: got %q, want %s", name, got, test.want)
+		}
+	}
+}

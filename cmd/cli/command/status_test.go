@@ -207,6 +207,8 @@ func (n adminNode) ProposeUpgrade(_ context.Context, version string, _ bool) err
 	return nil
 }
 
+func (n adminNode) UpgradeWarnings(string) []string { return nil }
+
 func (n adminNode) RehearseUpgrade(_ context.Context, req api.RehearsalRequest) (api.Rehearsal, error) {
 	return api.Rehearsal{
 		ChainVersion: "b", Version: req.Version, From: 1, To: req.Blocks, Transactions: 9, RejectedCount: 1,

@@ -66,14 +66,16 @@ func newUpgradeProposeCmd(p *Program) *cobra.Command {
 			if err := chain.CheckVersion(req.Version); err != nil {
 				return fmt.Errorf("--to: %w", err)
 			}
-			u, err := admin.Upgrade(cmd.Context(), http.MethodPost, req)
+			var r api.UpgradeResult
+			err := admin.Call(cmd.Context(), http.MethodPost, "/upgrade", req, &r)
+			p.warn(cmd, r.Warnings)
 			if err == nil && wait > 0 {
-				u, err = admin.AwaitVersion(cmd.Context(), u, req.Version, wait)
+				r.Upgrade, err = admin.AwaitVersion(cmd.Context(), r.Upgrade, req.Version, wait)
 			}
 			if err != nil {
 				return err
 			}
-			return output.Result(cmd, admin.asJSON, u, "%s", describeUpgrade(&u))
+			return output.Result(cmd, admin.asJSON, r, "%s", describeUpgrade(&r.Upgrade))
 		},
 	}
 	admin.add(cmd, p)
@@ -234,6 +236,7 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 				return err
 			}
 			err := output.Result(cmd, admin.asJSON, r, "%s", rehearsalText(&r))
+			p.warn(cmd, r.Warnings)
 			if err == nil && !r.Deterministic {
 				err = errors.New(
 					"two runs of the new version gave different states: its code is not deterministic, do not " +

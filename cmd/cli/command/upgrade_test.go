@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/baton-ha/baton/node/chain"
 )
 
 // upgradeable is a chain of one node that began with shop-1. Its program has shop-2 too.
@@ -82,6 +84,40 @@ func TestVerifyWithAnOlderProgram(t *testing.T) {
 	if code != 1 || !strings.Contains(stderr, `no code for the chain version: "shop-2"`) ||
 		strings.Contains(stderr, "damaged") {
 		t.Errorf("the older program: status %d, %s", code, stderr)
+	}
+}
+
+// openShop is a second version of the shop without an admission check.
+type openShop struct{ chain.Handlers }
+
+func (openShop) Name() string                                 { return "shop" }
+func (openShop) CodeVersion() string                          { return "shop-2" }
+func (openShop) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+// pointerAdmitShop has an admission check that the chain would never call.
+type pointerAdmitShop struct{ openShop }
+
+func (*pointerAdmitShop) Admit(*chain.Context, chain.TxInfo) error { return nil }
+
+func TestLostAdmitIsReported(t *testing.T) {
+	u := newUpgradeable(t)
+	first, second := shop{version: "shop-1"}, openShop{chain.Handlers{chain.Transfers()}}
+	mistaken := New("shop", allModules, pointerAdmitShop{second}, first)
+	for _, command := range [][]string{{"config", "check"}, {"run", "--no-supervise"}} {
+		code, stdout, stderr := mistaken.run(t, append(command, "--config", u.conf)...)
+		if code == 0 || !strings.Contains(stdout+stderr, "chain.OnAdmit") {
+			t.Fatalf("%v: status %d, %s%s", command, code, stdout, stderr)
+		}
+	}
+
+	u.newer = New("shop", allModules, second, first)
+	defer u.start(t, u.newer)()
+	u.await(t, `"state": "leader"`, "status", "--json")
+	for _, command := range []string{"rehearse", "propose"} {
+		code, stdout, stderr := u.newer.run(t, "upgrade", command, "--to", "shop-2", "--force", "--config", u.conf)
+		if code != 0 || !strings.Contains(stderr, "warning: version shop-2 drops the admission check") {
+			t.Errorf("%s: status %d, %s%s", command, code, stdout, stderr)
+		}
 	}
 }
 

@@ -57,6 +57,7 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 	out := api.Rehearsal{
 		ChainVersion: end.ChainVersion(), Version: version, From: start.Height() + 1, To: end.Height(),
 		Rejected: []api.RehearsalRejection{}, Differences: []api.RehearsalDifference{}, Prefixes: map[string]int{},
+		Warnings: e.cfg.Executor.UpgradeWarnings(end, version),
 	}
 	began := time.Now()
 	for st := start; st.Height() < end.Height(); {

@@ -306,6 +306,9 @@ func (r *Replica) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
 // ProposeUpgrade implements server.AdminBackend.
 func (*Replica) ProposeUpgrade(context.Context, string, bool) error { return notMember() }
 
+// UpgradeWarnings implements server.AdminBackend. A replica cannot propose a version.
+func (*Replica) UpgradeWarnings(string) []string { return nil }
+
 // RehearseUpgrade implements server.AdminBackend.
 func (*Replica) RehearseUpgrade(context.Context, api.RehearsalRequest) (api.Rehearsal, error) {
 	return api.Rehearsal{}, notMember()

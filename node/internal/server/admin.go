@@ -237,9 +237,11 @@ func (a *Admin) postUpgrade(w http.ResponseWriter, r *http.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
 	defer cancel()
+	var result api.UpgradeResult
 	var err error
 	switch req.Op {
 	case api.UpgradePropose:
+		result.Warnings = a.backend.UpgradeWarnings(req.Version) // first, because the chain may switch at once
 		err = a.backend.ProposeUpgrade(ctx, req.Version, req.Force)
 	case api.UpgradeCancel:
 		err = a.backend.CancelUpgrade(ctx)
@@ -250,7 +252,8 @@ func (a *Admin) postUpgrade(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	a.log.Info().Str("op", req.Op).Str("version", req.Version).Msg("upgrade changed on request")
-	return a.getUpgrade(w, r)
+	result.Upgrade, err = a.backend.UpgradeStatus(r.Context())
+	return a.router.reply(w, result, err)
 }
 
 // rehearsalTime is how long a rehearsal may take.

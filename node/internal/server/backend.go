@@ -105,6 +105,8 @@ type AdminBackend interface {
 	// [*api.Error] names the reason of a refusal.
 	ProposeUpgrade(ctx context.Context, version string, force bool) error
 	CancelUpgrade(ctx context.Context) error
+	// UpgradeWarnings describes the risky changes between the chain's current version and another version.
+	UpgradeWarnings(version string) []string
 	// RehearseUpgrade executes the newest blocks with another code version, and returns how the result differs. An
 	// [*api.Error] names the reason if that is not possible.
 	RehearseUpgrade(ctx context.Context, req api.RehearsalRequest) (api.Rehearsal, error)

@@ -339,6 +339,8 @@ func (b *backend) ProposeUpgrade(_ context.Context, version string, force bool) 
 	return nil
 }
 
+func (b *backend) UpgradeWarnings(string) []string { return nil }
+
 func (b *backend) RehearseUpgrade(_ context.Context, req api.RehearsalRequest) (api.Rehearsal, error) {
 	if req.Version == "1" {
 		return api.Rehearsal{}, api.Rejected("the chain runs 1")

@@ -210,6 +210,9 @@ func (e *Etcd) MemberChange(context.Context, api.MemberRequest) error { return e
 // ProposeUpgrade implements server.AdminBackend.
 func (e *Etcd) ProposeUpgrade(context.Context, string, bool) error { return errNotOffered }
 
+// UpgradeWarnings implements server.AdminBackend.
+func (e *Etcd) UpgradeWarnings(string) []string { return nil }
+
 // CancelUpgrade implements server.AdminBackend.
 func (e *Etcd) CancelUpgrade(context.Context) error { return errNotOffered }
 
