@@ -3,6 +3,7 @@ package chain
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"reflect"
@@ -32,9 +33,9 @@ func Uses(maps ...Collection) Handler {
 // declaredMap is a Map without its types.
 type declaredMap interface {
 	describe() mapDescription
-	// checkEntries decodes the entries from both ends of the Map, and looks each one up in the indexes if these are in
-	// use. It reads about a number of bytes from each end.
-	checkEntries(r Reader, size int, indexesInUse bool) error
+	// checkEntries decodes about size bytes of entries from each end of the Map. If the version writes to the Map, it
+	// also checks that each entry can be stored and read again, and looks it up in the indexes.
+	checkEntries(r Reader, size int, written bool) error
 	checkForm(r Reader) (bool, error)
 }
 
@@ -104,9 +105,9 @@ const (
 )
 
 // CheckState returns an error unless a version can use the App's part of a state. The error matches [ErrMapChanged] if
-// the version cannot read an entry of a map, or does not find it in an index. It matches [ErrBadSchedule] if the
-// version cannot decode a waiting message. Other errors are [ErrNoCode], a panic of the App, and those of ctx and of
-// the node store. Its time grows with the number of entries.
+// the version cannot read an entry of a map, could not read it after storing it again, or does not find it in an index.
+// It matches [ErrBadSchedule] if the version cannot decode a waiting message. Other errors are [ErrNoCode], a panic of
+// the App, and those of ctx and of the node store. Its time grows with the number of entries.
 func (e *Executor) CheckState(ctx context.Context, s *State, version string) error {
 	return e.checkState(ctx, s, version, math.MaxInt)
 }
@@ -235,9 +236,9 @@ func (c *appCode) checkListed(r Reader) error {
 	return nil
 }
 
-func (m *Map[K, V]) checkEntries(r Reader, size int, indexesInUse bool) error {
+func (m *Map[K, V]) checkEntries(r Reader, size int, written bool) error {
 	return sample(r.Range, r.RangeBack, m.prefix, size, func(stored, text []byte) error {
-		return m.checkEntry(r, stored, text, indexesInUse)
+		return m.checkEntry(r, stored, text, written)
 	})
 }
 
@@ -264,10 +265,16 @@ func sample(forward, back rangeFunc, prefix []byte, size int, check func(key, va
 	return nil
 }
 
-func (m *Map[K, V]) checkEntry(r Reader, stored, text []byte, indexesInUse bool) error {
+func (m *Map[K, V]) checkEntry(r Reader, stored, text []byte, written bool) error {
 	e, err := m.order().entry(r, stored, text)
-	if err != nil || !indexesInUse {
+	if err != nil || !written {
 		return err
+	}
+	// A field that the stored JSON lacks is decoded as its zero value, but the next Set writes that value out.
+	if _, _, err := m.roundTrip(e.Key, e.Value); errors.Is(err, ErrMapChanged) {
+		return err
+	} else if err != nil {
+		return fmt.Errorf("%w: the entry %v cannot be stored again: %w: %s", ErrMapChanged, e.Key, err, zeroValueAdvice)
 	}
 	for _, index := range m.indexes {
 		_, found, err := r.Get(index.position(e.Key, e.Value))

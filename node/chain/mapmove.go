@@ -79,12 +79,8 @@ func (m *move[OldK, OldV, K, V]) converted(key OldK, value OldV) (e Entry[K, V],
 		return e, fmt.Errorf("%s: convert makes the key %v of %v, and oldKey does not undo that", m.to.name, newKey,
 			key)
 	}
-	text, err := m.to.encodeValue(&newValue)
-	if err != nil {
-		return e, err
-	}
 	e.Key = newKey
-	e.Value, err = m.to.decodeValue(text)
+	_, e.Value, err = m.to.roundTrip(newKey, newValue)
 	return e, err
 }
 
