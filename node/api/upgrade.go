@@ -136,7 +136,8 @@ type Rehearsal struct {
 // MigrationEstimate is the work of a version's migrations on the newest state.
 type MigrationEstimate struct {
 	Names []string `json:"names"`
-	// Entries is the number of entries to change. The rehearsal has changed Tried of them.
+	// Entries is the number of entries to change. The rehearsal has converted all of them, and has executed and
+	// timed the steps for Tried of them.
 	Entries int `json:"entries"`
 	Tried   int `json:"tried"`
 	// Blocks is the number of steps, each in a block of its own. StepMicros is the mean time of one on this node.

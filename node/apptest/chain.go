@@ -190,7 +190,8 @@ func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxErro
 func (c *Chain) accept(b *block.Block, next *chain.State) {
 	c.t.Helper()
 	c.check(b)
-	if err := cmp.Or(checkEventTypes(c.app, next.Events()), checkPostponed(next.Events())); err != nil {
+	err := cmp.Or(checkEventTypes(c.app, next.Events()), checkMigration(next), checkPostponed(next.Events()))
+	if err != nil {
 		c.t.Fatal(err)
 	}
 	if err := c.indexer.add(c.t.Context(), b, next.Events(), c.versions); err != nil {

@@ -27,8 +27,8 @@ func executeAgain(ex *chain.Executor, st *chain.State, blocks []*block.Block) er
 	return nil
 }
 
-// checkState returns an error unless a version lists all maps of a state, and can read each entry and each waiting
-// message.
+// checkState returns an error unless a version lists all maps of a state, can read each entry and each waiting
+// message, and can convert each entry that has yet to move.
 func checkState(ctx context.Context, ex *chain.Executor, st *chain.State, version string) error {
 	// The context of a test has ended before its cleanup runs.
 	if err := ex.CheckState(context.WithoutCancel(ctx), st, version); err != nil {
@@ -47,6 +47,14 @@ func checkPostponed(events *block.Events) error {
 		if e := events.List[i]; e.Type == chain.EventDuePostponed && mapChanged(string(e.Fields)) {
 			return fmt.Errorf("a scheduled message in block %d: %s", events.Height, e.Fields)
 		}
+	}
+	return nil
+}
+
+// checkMigration returns an error if the last step of a migration has failed.
+func checkMigration(st *chain.State) error {
+	if m := st.Migration(); m != nil && m.Problem != "" {
+		return fmt.Errorf("the migration has stalled after %d entries: %s", m.Entries, m.Problem)
 	}
 	return nil
 }

@@ -136,7 +136,9 @@ func (c *Cluster) checkAtEnd() {
 	if err := checkState(c.t.Context(), ex, st, st.AppVersion()); errors.Is(err, chain.ErrMapChanged) {
 		c.t.Error(err)
 	}
-	if p, _ := st.Postponed(); mapChanged(p.Reason) {
+	if err := checkMigration(st); err != nil {
+		c.t.Error(err)
+	} else if p, _ := st.Postponed(); mapChanged(p.Reason) {
 		c.t.Errorf("a scheduled message %s: %s", p.Type, p.Reason)
 	}
 }

@@ -449,6 +449,9 @@ func (r *simRun) checkState(ctx context.Context, st *chain.State) {
 	if st.Migration() != nil {
 		versions = versions[:1]
 	}
+	if err := checkMigration(st); err != nil {
+		r.fail(unreadableMap, "%v", err)
+	}
 	for _, v := range versions {
 		if err := checkState(ctx, r.ex, st, v.CodeVersion()); err != nil {
 			r.fail(unreadableMap, "%v", err)

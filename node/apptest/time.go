@@ -25,7 +25,8 @@ func (c *Chain) Wait(d time.Duration) []block.Event {
 // WaitUntil sets the chain's clock to a later time. It does not wait itself. Scheduled messages and the steps of a
 // migration are executed at their times, up to and including t. WaitUntil returns their events. A message that fails
 // does not fail the test: it is logged, and has the event [chain.EventDueFailed] or [chain.EventDuePostponed]. One that
-// fails with [chain.ErrMapChanged] does, and so does one that schedules itself again and again without a pause.
+// fails with [chain.ErrMapChanged] does, and so does one that schedules itself again and again without a pause. A
+// step of a migration that fails also fails the test.
 func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 	c.t.Helper()
 	if t.Before(c.Now()) {
@@ -85,8 +86,8 @@ func (c *Chain) ownBlock(txs ...*chain.Tx) []block.Event {
 
 // Upgrade switches the chain to another version of the application, and runs its [chain.OnMigrate]. The steps of a
 // [chain.MovedMap] follow in Wait, one for each [chain.StepPause]. So a test can send messages between them. The test
-// fails where a cluster would refuse the switch, and if the version cannot read some entry of a map, or a waiting
-// message. The chain must have neither listeners nor approvers.
+// fails where a cluster would refuse the switch, and if the version cannot read or convert some entry of a map, or
+// a waiting message. The chain must have neither listeners nor approvers.
 func (c *Chain) Upgrade(next chain.App) {
 	c.t.Helper()
 	c.versions = append([]chain.App{next}, c.versions...)

@@ -36,6 +36,8 @@ type declaredMap interface {
 	// checkEntries decodes about size bytes of entries from each end of the Map. If the version writes to the Map, it
 	// also checks that each entry can be stored and read again, and looks it up in the indexes.
 	checkEntries(r Reader, size int, written bool) error
+	// checkMove converts about size bytes of entries from each end of the Map that a MovedMap of app takes over.
+	checkMove(r Reader, app string, size int) error
 	checkForm(r Reader) (bool, error)
 }
 
@@ -106,8 +108,10 @@ const (
 
 // CheckState returns an error unless a version can use the App's part of a state. The error matches [ErrMapChanged] if
 // the version cannot read an entry of a map, could not read it after storing it again, or does not find it in an index.
-// It matches [ErrBadSchedule] if the version cannot decode a waiting message. Other errors are [ErrNoCode], a panic of
-// the App, and those of ctx and of the node store. Its time grows with the number of entries.
+// It matches [ErrBadSchedule] if the version cannot decode a waiting message. CheckState also converts every entry that
+// a [MovedMap] has yet to move, and returns the error that would stall the migration. Other errors are [ErrNoCode], a
+// panic of the App, and those of ctx and of the node store. Its time grows with the number of entries, but its memory
+// use does not.
 func (e *Executor) CheckState(ctx context.Context, s *State, version string) error {
 	return e.checkState(ctx, s, version, math.MaxInt)
 }
@@ -128,20 +132,36 @@ func (e *Executor) checkState(ctx context.Context, s *State, version string, siz
 		if err := code.checkListed(r); err != nil {
 			return err
 		}
-		for _, m := range code.maps {
-			if _, err := m.checkForm(r); err != nil {
-				return err
-			}
-			// A migration is the cure for a wrong index, so the index of an old Map must not prevent it.
-			if err := m.checkEntries(r, size, !m.replaced); err != nil {
-				return err
-			}
+		if err := code.checkMaps(r, size); err != nil {
+			return err
 		}
 		if code == running {
 			return nil // its messages are there already, whatever it makes of them
 		}
 		return code.checkScheduled(ctx, s, running, size)
 	})
+}
+
+// checkMaps checks the stored form and about size bytes of entries from each end of every map.
+func (c *appCode) checkMaps(r Reader, size int) error {
+	for _, m := range c.maps {
+		if _, err := m.checkForm(r); err != nil {
+			return err
+		}
+		// A migration is the cure for a wrong index, so the index of an old Map must not prevent it.
+		if err := m.checkEntries(r, size, !m.replaced); err != nil {
+			return err
+		}
+	}
+	for _, m := range c.maps {
+		if m.replaced {
+			continue // the Map that takes it over checks this migration, too
+		}
+		if err := m.checkMove(r, c.app.Name(), size); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // CheckListed returns an error that matches [ErrMapChanged] if a state has entries of a map that a version does not
@@ -242,6 +262,13 @@ func (m *Map[K, V]) checkEntries(r Reader, size int, written bool) error {
 	})
 }
 
+func (m *Map[K, V]) checkMove(r Reader, app string, size int) error {
+	if m.old == nil {
+		return nil
+	}
+	return m.old.convertAll(r, app, size, func(Entry[K, V]) error { return nil })
+}
+
 // rangeFunc is [Reader.Range] or [Reader.RangeBack].
 type rangeFunc func(from, to []byte, fn func(key, value []byte) bool) error
 
@@ -271,7 +298,7 @@ func (m *Map[K, V]) checkEntry(r Reader, stored, text []byte, written bool) erro
 		return err
 	}
 	// A field that the stored JSON lacks is decoded as its zero value, but the next Set writes that value out.
-	if _, _, err := m.roundTrip(e.Key, e.Value); errors.Is(err, ErrMapChanged) {
+	if _, err := m.roundTrip(e.Key, e.Value); errors.Is(err, ErrMapChanged) {
 		return err
 	} else if err != nil {
 		return fmt.Errorf("%w: the entry %v cannot be stored again: %w: %s", ErrMapChanged, e.Key, err, zeroValueAdvice)

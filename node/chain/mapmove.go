@@ -60,6 +60,9 @@ type oldForm[K, V any] interface {
 	// batch returns the first entries within b in an order of the new Map, unsorted and maybe with others. It narrows b
 	// to the entries after them. last means that there are none.
 	batch(r Reader, o *order[K, V], b *bounds) (entries []Entry[K, V], last bool, err error)
+	// convertAll converts about size bytes of entries from each end of the old Map, checks that the new Map of app
+	// could store them, and passes them to fn. It includes the entries that have yet to move into the old Map.
+	convertAll(r Reader, app string, size int, fn func(Entry[K, V]) error) error
 	source() declaredMap
 	migration() *migration
 }
@@ -80,7 +83,7 @@ func (m *move[OldK, OldV, K, V]) converted(key OldK, value OldV) (e Entry[K, V],
 			key)
 	}
 	e.Key = newKey
-	_, e.Value, err = m.to.roundTrip(newKey, newValue)
+	e.Value, err = m.to.roundTrip(newKey, newValue)
 	return e, err
 }
 
@@ -242,6 +245,50 @@ func (m *move[OldK, OldV, K, V]) moveEntry(ctx *Context, stored, text []byte) er
 		return err
 	}
 	return m.to.Set(ctx, e.Key, e.Value) // which removes the old entry
+}
+
+func (m *move[OldK, OldV, K, V]) convertAll(r Reader, app string, size int, fn func(Entry[K, V]) error) error {
+	convert := func(old Entry[OldK, OldV]) error {
+		e, err := m.tryMove(app, old)
+		if err != nil {
+			return fmt.Errorf("migration %s cannot convert the entry %v of %s: %w", m.to.name, old.Key, m.from.name,
+				err)
+		}
+		return fn(e)
+	}
+	if m.from.old != nil {
+		if err := m.from.old.convertAll(r, app, size, convert); err != nil {
+			return err
+		}
+	}
+	return sample(r.Range, r.RangeBack, m.from.prefix, size, func(stored, text []byte) error {
+		old, err := m.from.order().entry(r, stored, text)
+		if err != nil {
+			return err
+		}
+		return convert(old)
+	})
+}
+
+// tryMove returns the entry that moveEntry would store, or the error that it would return, without writing anything.
+func (m *move[OldK, OldV, K, V]) tryMove(app string, old Entry[OldK, OldV]) (Entry[K, V], error) {
+	e, err := m.converted(old.Key, old.Value)
+	if err != nil {
+		return e, err
+	}
+	if err := m.checkIndexes(old, e); err != nil {
+		return e, err
+	}
+	text, err := m.to.encodeValue(&e.Value)
+	if err != nil {
+		return e, err
+	}
+	stored := m.to.key.encode(m.to.prefix, e.Key)
+	indexKeys, err := m.to.indexKeys(stored, text)
+	if err != nil {
+		return e, err
+	}
+	return e, m.to.checkSize(app, stored, text, indexKeys)
 }
 
 // unmoved is the place of an entry that is still in the old Map.

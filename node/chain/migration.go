@@ -200,7 +200,8 @@ func (ex *execution) step(ctx *Context) (entries int, err error) {
 			size += len(value)
 			p.next = append(bytes.Clone(key), 0)
 			if failed = m.change(ctx, key, value); failed != nil {
-				failed = fmt.Errorf("key %q: %w", p.next[:len(p.next)-1], failed)
+				// The key is last, because it may be long and the reason of a postponement is truncated.
+				failed = fmt.Errorf("%w (key %q)", failed, p.next[:len(p.next)-1])
 			}
 			return failed == nil
 		})

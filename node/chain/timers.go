@@ -116,8 +116,8 @@ type Postponed struct {
 	// Count is their number. More means that the count has ended early.
 	Count int
 	More  bool
-	// Type, Reason and UntilMs are those of the message that waits longest from now on. Type is empty for a step of a
-	// migration, and UntilMs is in Unix milliseconds.
+	// Type, Reason and UntilMs describe the step of a stalled migration, or else the message that waits longest from
+	// now on. Type is empty for a step of a migration, and UntilMs is in Unix milliseconds.
 	Type, Reason string
 	UntilMs      int64
 }
@@ -139,6 +139,9 @@ func (s *State) Postponed() (Postponed, error) {
 		return !p.More
 	}); err != nil {
 		return Postponed{}, fmt.Errorf("read the postponed messages: %w", err)
+	}
+	if m := s.Migration(); m != nil && m.Problem != "" { // other messages may be failing because of it
+		last, p.Reason = m.timer, m.Problem
 	}
 	w, err := newOverlay(s.tree).scheduled(last)
 	if w == nil {

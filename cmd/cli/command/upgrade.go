@@ -224,9 +224,10 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 			"execute the blocks since then with its code. It shows which transactions are rejected now, and\n" +
 			"which entries of the state differ. Nothing is kept, and the chain does not notice it. The node's\n" +
 			"program needs this version; ask a node that does not lead.\n\n" +
-			"It also estimates how long a migration over many blocks will take, from its first steps, and\n" +
-			"counts the scheduled messages that the version cannot decode.\n\n" +
-			"It fails if the migration fails, or if two runs give different results.",
+			"It also converts every entry of each MovedMap, and estimates from the first steps how long that\n" +
+			"migration will take.\n\n" +
+			"It fails if the version cannot read or convert an entry, if it cannot decode a scheduled message,\n" +
+			"if the migration fails, or if two runs give different results.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := chain.CheckVersion(req.Version); err != nil {
 				return fmt.Errorf("--to: %w", err)
@@ -270,7 +271,7 @@ func rehearsalText(r *api.Rehearsal) string {
 	line("the switch stops the chain for %v", micros(r.SwitchMicros))
 	if m := r.Migration; m != nil {
 		line("the migration %s takes about %v on idle nodes, and longer on busy ones or with slow disks: "+
-			"%d entries in %d blocks of %v each; %d were tried",
+			"%d entries in %d blocks of %v each; all were converted, and %d were timed",
 			strings.Join(m.Names, ", "), time.Duration(m.Millis)*time.Millisecond, m.Entries, m.Blocks,
 			micros(m.StepMicros), m.Tried)
 	}

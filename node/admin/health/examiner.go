@@ -152,10 +152,14 @@ func postponed(p chain.Postponed) api.Problem {
 	if p.More {
 		count = "more than " + count
 	}
-	problem := NewProblem(api.ReasonScheduled, "postponed scheduled messages: %s, such as %s until %s: %.200q", count,
+	problem := NewProblem(api.ReasonScheduled, "postponed scheduled messages: %s, such as %s until %s: %.320q", count,
 		cmp.Or(p.Type, "a step of the migration"), Date(p.UntilMs), p.Reason)
 	problem.Next = "If the reason does not pass by itself, release a version that executes the message, or ends it " +
 		"with chain.Reject. A new version tries all of them at once."
+	if p.Type == "" {
+		problem.Next = "If the reason does not pass by itself, release a version that corrects the conversion or the " +
+			"index of the MovedMap. The migration then continues where it stalled."
+	}
 	return problem
 }
 

@@ -24,7 +24,8 @@ const (
 	maxCompared = 100_000
 	// rehearsalCache is the cache for the stored state that a rehearsal begins with.
 	rehearsalCache = 32 << 20
-	// rehearsedSteps bounds the steps of a migration that a rehearsal executes. Their changes stay in memory.
+	// rehearsedSteps bounds the steps of a migration that a rehearsal executes and times, because their changes stay
+	// in memory. CheckState converts all entries, and keeps none of them.
 	rehearsedSteps = 200
 )
 

@@ -1,0 +1,88 @@
+package apptest
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// searchableBank returns a version that indexes the savings by a string. The string of one entry has size() bytes.
+func searchableBank(version string, entry uint64, size func() int) bank {
+	byText := chain.NewIndex("text", func(n, _ uint64) string {
+		if n != entry {
+			return ""
+		}
+		return strings.Repeat("x", size())
+	})
+	keep := func(n, amount uint64) (uint64, uint64) { return n, amount }
+	return newBank(version, chain.Uses(chain.MovedMap("savings-2", savings, keep, nil, byText)))
+}
+
+func oversized() int { return 500 }
+
+var oversizedKey = regexp.MustCompile(`map savings-2: the key in index text has \d+ bytes, and the limit is \d+`)
+
+func TestStalledMigrationFailsTheTest(t *testing.T) {
+	const entries, long = 500, 300 // in the second step
+	text := failureOf(t, newBank("1"), Options{}, func(c *Chain) {
+		c.rounds = 1
+		c.Send("ann", open{0, entries})
+		c.Upgrade(searchableBank("2", long, oversized))
+	})
+	if !oversizedKey.MatchString(text) {
+		t.Errorf("Upgrade: %q", text)
+	}
+
+	// The entry passes the checks of Upgrade, and fails only in its step.
+	var size atomic.Int64
+	text = failureOf(t, newBank("1"), Options{}, func(c *Chain) {
+		c.rounds = 1
+		c.Send("ann", open{0, entries})
+		c.Upgrade(searchableBank("2", long, func() int { return int(size.Load()) }))
+		size.Store(int64(oversized()))
+		c.Wait(time.Hour)
+	})
+	if !strings.Contains(text, "stalled after 250 entries") || !oversizedKey.MatchString(text) {
+		t.Errorf("Wait: %q", text)
+	}
+}
+
+// One oversized entry lies beyond the steps that a rehearsal executes. The rehearsal refuses the version. If the
+// version is proposed anyway, the status explains the stall, and a corrected version finishes the migration.
+func TestOversizedEntryInALargeMap(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		const entries, long = 51_000, 50_500
+		one, two := newBank("1"), searchableBank("2", long, oversized)
+		three := searchableBank("3", long, func() int { return 100 })
+		c := NewCluster(t, 1, one, Options{Virtual: true, Node: func(cfg *node.Config) {
+			cfg.Apps = []chain.App{three, two, one}
+		}})
+		c.Send("ann", open{0, entries / 2})
+		c.Send("ann", open{entries / 2, entries})
+		n := c.nodes[0]
+		_, err := n.RehearseUpgrade(t.Context(), api.RehearsalRequest{Version: "2", Force: true})
+		if text := fmt.Sprint(err); !oversizedKey.MatchString(text) || !strings.Contains(text, fmt.Sprint(long)) {
+			t.Fatalf("rehearse: %v", err)
+		}
+		c.Propose("2")
+		c.until("the status names the map, the index and the limit", func() bool {
+			return oversizedKey.MatchString(fmt.Sprint(n.Cluster().Problems))
+		})
+		if checkMigration(n.State()) == nil {
+			t.Error("the stall would not fail a test that ends here")
+		}
+		c.Propose("3")
+		c.until("the migration has ended", func() bool { return n.State().Migration() == nil })
+	})
+}

@@ -1,0 +1,97 @@
+package chain
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+func keepLock(n uint64, l lock) (uint64, lock) { return n, l }
+
+// One entry in the middle of the map cannot be moved. Neither the trial's sample nor its first step contains it.
+func TestCheckStateConvertsEveryEntry(t *testing.T) {
+	const locks, rare = 600, 400
+	padded := func(n uint64, size int) string {
+		if n != rare {
+			return ""
+		}
+		return strings.Repeat("x", size)
+	}
+	withIndex := func(name string, old *Map[uint64, lock]) Handler {
+		byText := NewIndex("text", func(n uint64, _ lock) string { return padded(n, 500) })
+		return Uses(MovedMap(name, old, keepLock, nil, byText))
+	}
+	for want, next := range map[string]func(old *Map[uint64, lock]) Handler{
+		"map locks-2: the key in index text has": func(old *Map[uint64, lock]) Handler {
+			return withIndex("locks-2", old)
+		},
+		"map locks-3: the key in index text has": func(old *Map[uint64, lock]) Handler {
+			return withIndex("locks-3", MovedMap("locks-2", old, keepLock, nil))
+		},
+		"map locks-2: the value has": func(old *Map[uint64, lock]) Handler {
+			grow := func(n uint64, _ lock) (uint64, string) { return n, padded(n, 2<<20) }
+			return Uses(MovedMap("locks-2", old, grow, nil))
+		},
+		"oldKey does not undo": func(old *Map[uint64, lock]) Handler {
+			return Uses(MovedMap("locks-2", old, keepLock, func(n uint64) (uint64, bool) { return n, n != rare }))
+		},
+		"divide by zero": func(old *Map[uint64, lock]) Handler {
+			divide := func(n uint64, _ lock) (uint64, uint64) { return n, 1 / (n - rare) }
+			return Uses(MovedMap("locks-2", old, divide, nil))
+		},
+	} {
+		l := lockChain(t, locks, next)
+		_, err := l.leader.TryMigrate(t.Context(), l.state, "b")
+		must(t, err)
+		if err := l.leader.CheckState(t.Context(), l.state, "b"); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		// The real migration stalls for the same reason.
+		if fault := l.upgrade("b"); fault != nil {
+			t.Fatal(fault)
+		}
+		for l.state.Migration() != nil && l.state.Migration().Problem == "" {
+			l.after(StepPause)
+		}
+		if p, err := l.state.Postponed(); err != nil || !strings.Contains(p.Reason, want) {
+			t.Errorf("postponed: got %+v, %v, want %q", p, err, want)
+		}
+	}
+}
+
+func TestCheckStateKeepsNoConvertedEntries(t *testing.T) {
+	const locks, valueBytes = 500, 64 << 10
+	var heap []int64 // at the first and at the last entry
+	l := lockChain(t, locks, func(old *Map[uint64, lock]) Handler {
+		return Uses(MovedMap("locks-2", old, func(n uint64, _ lock) (uint64, string) {
+			if n == 0 || n == locks-1 {
+				var stats runtime.MemStats
+				runtime.GC()
+				runtime.ReadMemStats(&stats)
+				heap = append(heap, int64(stats.HeapAlloc))
+			}
+			return n, strings.Repeat("x", valueBytes)
+		}, nil))
+	})
+	must(t, l.leader.CheckState(t.Context(), l.state, "b"))
+	if len(heap) != 2 || heap[1]-heap[0] > locks*valueBytes/2 {
+		t.Errorf("heap sizes %v while converting %d bytes", heap, locks*valueBytes)
+	}
+}
+
+// Messages that are postponed later must not hide the migration, which may be the cause of their failure.
+func TestPostponedPrefersAStalledMigration(t *testing.T) {
+	l := stuckMigration(t)
+	o := newOverlay(l.state.tree)
+	later := &scheduledMessage{timer: 99, postponed: 1, switches: 1, queuedMs: 1 << 60, message: []byte(`{"type":"x"}`)}
+	err := o.putScheduled(later, "another reason")
+	st := *l.state
+	tree, _, commitErr := o.commit()
+	must(t, errors.Join(err, commitErr))
+	st.tree = tree
+	if p, err := st.Postponed(); err != nil || p.Count != 2 || p.Type != "" || !strings.Contains(p.Reason, "surprise") {
+		t.Errorf("got %+v, %v", p, err)
+	}
+}
