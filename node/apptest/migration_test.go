@@ -86,3 +86,44 @@ func TestOversizedEntryInALargeMap(t *testing.T) {
 		c.until("the migration has ended", func() bool { return n.State().Migration() == nil })
 	})
 }
+
+// The report on a correct migration is empty, although the rehearsed blocks contain steps and schedule messages.
+func TestRehearsalReportsOnlyRealDifferences(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		type mark struct{}
+		type remind struct{}
+		marks := chain.NewValue[string]("savings-marks") // its name starts like that of the moved map
+		version := func(name, text string, more ...chain.Handler) bank {
+			return newBank(name, append(more, chain.Uses(marks),
+				chain.OnTime("remind", func(*chain.Context, remind) error { return nil }),
+				chain.On("mark", func(ctx *chain.Context, _ mark) error {
+					if _, err := ctx.At(ctx.Time().Add(time.Hour), remind{}); err != nil {
+						return err
+					}
+					return marks.Set(ctx, text)
+				}))...)
+		}
+		one := version("1", "a")
+		one.genesis = func(ctx *chain.Context) (err error) {
+			for n := uint64(0); n < 600 && err == nil; n++ { // three steps
+				err = savings.Set(ctx, n, 100)
+			}
+			return err
+		}
+		same, other := version("same", "a", movedSavings(unchanged)), version("other", "b", movedSavings(unchanged))
+		c := NewCluster(t, 1, one, Options{Virtual: true, Node: func(cfg *node.Config) {
+			cfg.Apps = []chain.App{same, other, one}
+		}})
+		for blocks := range 4 { // the rehearsal ends first during the migration, and then after it
+			<-time.After(time.Second) // virtual
+			c.Send("ann", mark{})
+			for name, want := range map[string]int{"same": 0, "other": 1} {
+				request := api.RehearsalRequest{Version: name, Blocks: 100, Force: true}
+				r, err := c.nodes[0].RehearseUpgrade(t.Context(), request)
+				if err != nil || r.Transactions != blocks+1 || r.Different != want {
+					t.Errorf("version %s: got %+v, %v, want %d differences", name, r, err, want)
+				}
+			}
+		}
+	})
+}

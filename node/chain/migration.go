@@ -139,6 +139,10 @@ func (ex *execution) beginMigrations() error {
 	return errors.Join(ex.overlay.markMigrations(), ex.scheduleStep(p))
 }
 
+// trialTimer identifies the steps of a migration that a trial starts. If they took the next Timer, each message that
+// the App schedules in a rehearsal would get a different Timer than on the chain, and be reported as a difference.
+const trialTimer Timer = math.MaxUint64
+
 // scheduleStep stores the progress, and replaces the message for the next step.
 func (ex *execution) scheduleStep(p *MigrationProgress) error {
 	o := ex.overlay
@@ -154,10 +158,14 @@ func (ex *execution) scheduleStep(p *MigrationProgress) error {
 	}
 	dueMs := ex.timeMs + StepPause.Milliseconds()
 	w := scheduledMessage{timer: p.timer, dueMs: dueMs, queuedMs: dueMs}
-	if old == nil {
-		err = o.addScheduled(&w)
-	} else {
+	switch {
+	case old != nil:
 		err = o.putScheduled(&w, "")
+	case ex.trial:
+		w.timer = trialTimer
+		err = o.putScheduled(&w, "")
+	default:
+		err = o.addScheduled(&w)
 	}
 	p.timer = w.timer
 	p.Problem = ""

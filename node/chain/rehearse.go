@@ -1,8 +1,11 @@
 package chain
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
@@ -14,6 +17,48 @@ type Rehearsal struct {
 	// Transactions is the number of all transactions, Rejected has those that the new code rejects.
 	Transactions int
 	Rejected     []RejectedTx
+
+	timekeeper []byte   // the key of the timekeeper's account
+	moved      [][]byte // the key prefixes of the maps that the migrations read or write
+	movedForms []string // the keys of their forms
+	step       Timer    // of the migrations' steps, 0 if there are none
+}
+
+// Incidental reports whether an entry can differ between State and the chain even if both versions behave the same.
+// That is true of the timekeeper's account, whose nonce counts scheduled messages. During a migration it is also true
+// of the moved maps, of the scheduled step, and of the hash of the events, which covers the positions of transactions.
+func (r *Rehearsal) Incidental(key []byte) bool {
+	text := string(key)
+	switch {
+	case bytes.Equal(key, r.timekeeper):
+		return true
+	case r.step == 0:
+		return false
+	case strings.HasPrefix(text, timePrefix):
+		return text != keyLastTimer && timerOfKey(text) == r.step
+	}
+	return text == keyEvents || slices.Contains(r.movedForms, text) ||
+		slices.ContainsFunc(r.moved, func(prefix []byte) bool { return bytes.HasPrefix(key, prefix) })
+}
+
+// newRehearsal returns a Rehearsal that starts from the state directly after the switch to code.
+func newRehearsal(switched *State, code *appCode) *Rehearsal {
+	r := &Rehearsal{State: switched, timekeeper: AccountKey(Timekeeper())}
+	p, app := switched.Migration(), code.app.Name()
+	if p == nil {
+		return r
+	}
+	r.step = p.timer
+	for _, m := range code.maps {
+		if m.migration == nil || !slices.Contains(p.Names, m.migration.name) {
+			continue // a MovedMap whose migration has ended is compared like any other map
+		}
+		for _, name := range []string{m.name, m.old.describe().name} {
+			r.moved = append(r.moved, appKey(app, []byte(name+"\x00")))
+			r.movedForms = append(r.movedForms, string(appKey(app, []byte(formPrefix+name))))
+		}
+	}
+	return r
 }
 
 // RejectedTx is a transaction of the chain that another version rejects. A scheduled message that fails has no Index
@@ -36,7 +81,7 @@ func (e *Executor) Rehearse(
 	if err != nil {
 		return nil, err
 	}
-	out := &Rehearsal{State: st}
+	out := newRehearsal(st, e.codeFor(version))
 	for h := from.height + 1; h <= to; h++ {
 		b, err := blockAt(h)
 		if err != nil {

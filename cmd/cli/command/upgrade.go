@@ -274,6 +274,7 @@ func rehearsalText(r *api.Rehearsal) string {
 			"%d entries in %d blocks of %v each; all were converted, and %d were timed",
 			strings.Join(m.Names, ", "), time.Duration(m.Millis)*time.Millisecond, m.Entries, m.Blocks,
 			micros(m.StepMicros), m.Tried)
+		line("the moved maps and the events are not compared below")
 	}
 	line("%d transactions are rejected now", r.RejectedCount)
 	for _, x := range r.Rejected {

@@ -87,7 +87,7 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 		out.Rejected = append(out.Rejected,
 			api.RehearsalRejection{Height: r.Height, Index: r.Index, Hash: r.Hash, Reason: r.Err.Error()})
 	}
-	if err := compareStates(&out, end, first.State); err != nil {
+	if err := compareStates(&out, end, first); err != nil {
 		return out, err
 	}
 	err = e.rehearseMigrations(ctx, &out, end)
@@ -160,12 +160,12 @@ func (e *Engine) rehearsalStart(end *chain.State, blocks block.Height) (*chain.S
 	return end, nil // only the migration
 }
 
-// compareStates lists the entries that a version would have written in another way. The chain's parameters name the
-// version, so they differ in any case.
-func compareStates(out *api.Rehearsal, have, rehearsed *chain.State) error {
-	err := merkle.Diff(have.Map(), rehearsed.Map(), func(key, present, next []byte) bool {
+// compareStates lists the entries that a version would have written in another way. It leaves out the entries that
+// differ in any case: the chain's parameters, which name the version, and those of [chain.Rehearsal.Incidental].
+func compareStates(out *api.Rehearsal, have *chain.State, rehearsed *chain.Rehearsal) error {
+	err := merkle.Diff(have.Map(), rehearsed.State.Map(), func(key, present, next []byte) bool {
 		prefix, name := chain.DescribeKey(key)
-		if prefix == "" {
+		if prefix == "" || rehearsed.Incidental(key) {
 			return true
 		}
 		out.Different++
