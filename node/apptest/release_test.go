@@ -292,3 +292,22 @@ func TestHalfOfALimitIsAWarning(t *testing.T) {
 		}
 	}
 }
+
+// An old client's message is accepted after the switch only if the new field is optional.
+func TestOldMessageAfterASwitch(t *testing.T) {
+	type optional struct {
+		Note string `json:"note,omitempty"`
+	}
+	type required struct {
+		Note string `json:"note"`
+	}
+	old := map[string]any{"type": "ping"}
+	c := New(t, newBank("1", chain.On("ping", func(*chain.Context, struct{}) error { return nil })), Options{})
+	c.Send("ann", old)
+	c.Upgrade(newBank("2", chain.On("ping", func(*chain.Context, optional) error { return nil })))
+	c.Send("ann", old)
+	c.Upgrade(newBank("3", chain.On("ping", func(*chain.Context, required) error { return nil })))
+	if reason := c.Refused("ann", old); !strings.Contains(reason, "note") {
+		t.Errorf("the reason is %q", reason)
+	}
+}
