@@ -170,6 +170,7 @@ func (c *Config) InspectPeers(ctx context.Context, topic api.Topic) ([]api.Inspe
 				c.DataDir, cfg.ID), conn.Close())
 		}
 	}
+	cfg.Net = cfg.Network(ctx) // keeps the real listen address as the source
 	cfg.Listen = "127.0.0.1:0"
 	link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop()) //nolint:contextcheck // it runs until Close
 	if err != nil {

@@ -201,7 +201,7 @@ func (n *Node) makeClusterParts() {
 	}
 	n.upgrades = cluster.NewUpgrades(upgrade)
 	n.wanted = cluster.NewWantedVersion(cfg.UpgradeTo, upgrade)
-	n.failures = cluster.NewFailureDetector(n.raft, n.client, n.peers, timings, cfg.Machine.Network())
+	n.failures = cluster.NewFailureDetector(n.raft, n.client, n.peers, timings, n.link.Network())
 	n.genesisCheck = cluster.NewGenesisCheck((*peerHandler)(n).ChainIdentity(), n.client, n.log)
 	n.examiner.ElectionTimeout = timings.MinElection
 	n.prober = cluster.NewProber(n.raft, n.client)

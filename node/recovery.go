@@ -8,7 +8,6 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/keyring"
-	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // Recovery returns the settings for package recovery. The error is about the genesis or the stored keys.
@@ -33,9 +32,6 @@ func (c *Config) recovery(ex *chain.Executor, keys *keyring.Ring) recovery.Confi
 	}
 	if c.Machine.Net == nil {
 		r.SocketDir = c.DataDir
-	}
-	if r.Peer.Net == nil {
-		r.Peer.Net = driver.SystemNetwork()
 	}
 	for _, p := range c.Raftify.Peers {
 		if string(p.ID) == c.ID {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 // settle is enough virtual time for several elections.
@@ -106,7 +107,7 @@ func (c *cluster) open(id string) (*Node, error) {
 		ChangeRegister: func(_, request []byte) ([]byte, error) { return request, nil },
 	}
 	return open(filepath.Join(c.dir, id), opt, driver.Options{
-		Clock: c, Net: driver.SystemNetwork(), // with a Net the driver uses no timers of the kernel
+		Clock: c, Net: reachable.System{}, // with a Net the driver uses no timers of the kernel
 		Transport: func(deliver func(core.Message)) (driver.Transport, error) {
 			c.mu.Lock()
 			defer c.mu.Unlock()

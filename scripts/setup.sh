@@ -18,6 +18,7 @@ for group; do
 	tools) # tests run the balancers, the alerts, the units, the index and the commands of the documents
 		for program in curl haproxy jq openssl prometheus python3 sqlite3; do need $program; done
 		need ip iproute2
+		need nft nftables
 		need nginx nginx-light
 		need psql postgresql-client
 		need systemd-analyze systemd

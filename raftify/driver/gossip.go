@@ -1,7 +1,6 @@
 package driver
 
 import (
-	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -88,7 +87,7 @@ func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.M
 		paths: paths{timing: cfg.Timings(), fallbacks: map[fallbackKey]chan []byte{}},
 	}
 	g.setPeers(cfg)
-	mc, err := g.memberlistConfig(cfg, keys, cmp.Or(network, SystemNetwork()))
+	mc, err := g.memberlistConfig(cfg, keys, network)
 	if err != nil {
 		cancel()
 		return nil, err
@@ -184,6 +183,9 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 	mc.GossipNodes = 2
 	mc.PushPullInterval = time.Minute
 	mc.DeadNodeReclaimTime = time.Second // a node may come back with another address
+	if network == nil {
+		network = reachable.System{Source: bind}
+	}
 	if err := g.listen(network, netip.AddrPortFrom(bind.Unmap(), uint16(cfg.BindPort)), mc.Logger); err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 // connect connects two nodes in memory. The connection ends by itself if one of them hangs.
@@ -264,7 +265,7 @@ func TestLongMessagesOverlap(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	g := &gossip{
 		ctx: ctx, count: &counters{},
-		sockets: &gossipTransport{network: SystemNetwork(), sessions: a}, long: map[core.NodeID]chan outgoing{},
+		sockets: &gossipTransport{network: reachable.System{}, sessions: a}, long: map[core.NodeID]chan outgoing{},
 	}
 	defer g.wg.Wait()
 	defer cancel()

@@ -73,11 +73,3 @@ type DatagramConn interface {
 	WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error)
 	Close() error
 }
-
-// SystemNetwork returns the network of this machine.
-func SystemNetwork() Network { return &systemNetwork{} }
-
-type systemNetwork struct {
-	net.ListenConfig
-	net.Dialer
-}

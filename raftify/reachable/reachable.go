@@ -1,6 +1,7 @@
 // Package reachable finds the address at which other machines reach this one. Debian's installer and cloud-init write
 // "127.0.1.1 NAME" into /etc/hosts, so a listener on the machine's own name would be closed to all other machines.
-// The package also has [Dial], for connections to other machines by their names.
+// The package also has [Dial], for connections to other machines by their names, and [System], which connects from
+// the address on which a node listens.
 package reachable
 
 import (

@@ -158,3 +158,11 @@ func TestDeadNameServer(t *testing.T) {
 	}
 	clitest.MustHave(t, inNamespaces(t, "deadnameserver.sh"), "lookup n2.test", "block 1")
 }
+
+// All traffic between members passes a firewall that admits only their listen addresses.
+func TestSourceAddress(t *testing.T) {
+	if _, err := exec.LookPath("nft"); err != nil && os.Getenv("CI") != "true" {
+		t.Skip("needs nftables")
+	}
+	clitest.MustHave(t, inNamespaces(t, "sourceaddress.sh"), "block 1", "block 2")
+}

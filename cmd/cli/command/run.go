@@ -241,7 +241,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		return errors.Join(err, n.Close())
 	}
 	reloads.server = n
-	if err := greet(parent, n, files.Config.Log); err != nil {
+	if err := greet(cmd.Context(), parent, n, files.Config.Log); err != nil {
 		return errors.Join(err, n.Close())
 	}
 	ctx, ended := context.WithCancelCause(cmd.Context())
@@ -305,13 +305,13 @@ func openServer(ctx context.Context, files *config.Node, cfg node.Config) (Node,
 }
 
 // greet sends the log settings to the supervisor, and the exit notice of a processor. A replica has none.
-func greet(parent *supervise.Parent, s Node, log config.Log) error {
+func greet(ctx context.Context, parent *supervise.Parent, s Node, log config.Log) error {
 	hello := supervise.Hello{LogLevel: log.Level, LogFormat: log.Format}
 	n, ok := s.(*node.Node)
 	if !ok {
 		return parent.Hello(hello)
 	}
-	hello.Notice = n.ExitNotice()
+	hello.Notice, hello.Source = n.ExitNotice(), n.NoticeSource(ctx)
 	return errors.Join(parent.Hello(hello), parent.Targets(n.NoticeTargets()))
 }
 

@@ -28,7 +28,7 @@
 // them.
 //
 //	worker -> supervisor   one JSON object a line, at most 64 KiB:
-//	  hello     once, when the node is created: its signed exit notice and its log settings
+//	  hello     once, when the node is created: its signed exit notice, its address and its log settings
 //	  targets   the gossip addresses of all other nodes, again after a change
 //	  exiting   before an exit by its own decision
 //	  ready, stopping, turned, reloading     for the service manager

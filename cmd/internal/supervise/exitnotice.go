@@ -3,9 +3,12 @@ package supervise
 import (
 	"context"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 // sendTimes are the times after the exit at which the notice is sent. It is repeated because packets can be lost and
@@ -22,6 +25,7 @@ const resolveTimeout = 2 * time.Second
 // One goroutine uses it at a time: the reader of the worker's pipe until that has ended, and then publish.
 type exitNotifier struct {
 	notice []byte
+	source netip.Addr
 	conns  map[string]net.Conn
 }
 
@@ -34,7 +38,7 @@ func (e *exitNotifier) setTargets(ctx context.Context, targets []string) {
 		if e.conns[t] != nil {
 			continue
 		}
-		if c, err := new(net.Dialer).DialContext(ctx, "udp", t); err == nil {
+		if c, err := (reachable.System{Source: e.source}).DialContext(ctx, "udp", t); err == nil {
 			e.conns[t] = c
 		}
 	}

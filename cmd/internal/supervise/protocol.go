@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 )
 
 // maxLineBytes bounds a message of a worker. 64 members with addresses of 256 bytes fit.
@@ -29,6 +30,8 @@ const (
 type Hello struct {
 	// Notice is the signed exit notice of this run, one UDP packet.
 	Notice []byte `json:"notice"`
+	// Source is the address from which to send the notice. The zero value lets the kernel choose.
+	Source netip.Addr `json:"source,omitzero"`
 	// LogLevel and LogFormat are those of the node's config. The supervisor uses the same.
 	LogLevel  string `json:"log_level"`
 	LogFormat string `json:"log_format"`

@@ -181,7 +181,7 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 			if m.Hello != nil {
 				end.wasNode = true
 				s.log = s.opt.Logger(m.Hello.LogLevel, m.Hello.LogFormat)
-				w.notice = m.Hello.Notice
+				w.notice, w.source = m.Hello.Notice, m.Hello.Source
 			}
 			end.exiting = end.exiting || m.Exiting
 			s.relay(lookups, w, m)

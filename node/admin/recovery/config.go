@@ -29,7 +29,7 @@ type Config struct {
 	Keys        *keyring.Ring // nil for a replica, which can only call Show
 	GossipAddr  string        // host:port of this node's election for the others
 	MinElection time.Duration // shortest election timeout
-	Peer        peer.Config   // Peer.Net must be set
+	Peer        peer.Config
 	Logger      zerolog.Logger
 }
 

@@ -66,14 +66,14 @@ func readMessage(r io.Reader, message any) error {
 
 // client sends requests to other processors of the chain.
 type client struct {
-	net      peer.Network
+	peer     peer.Config
 	keys     *keyring.Ring
 	protocol *peer.SharedProtocol
 }
 
 func newClient(c *Config) *client {
 	source := c.Executor.GenesisSource()
-	return &client{c.Peer.Net, c.Keys, peer.NewSharedProtocol(protocolName, source[:], c.Keys)}
+	return &client{c.Peer, c.Keys, peer.NewSharedProtocol(protocolName, source[:], c.Keys)}
 }
 
 // errNoKey is returned if two nodes have no processor key in common, or only revoked ones (PROTOCOL K6).
@@ -98,7 +98,7 @@ func (c *client) closeOnRevocation(ctx context.Context, conn net.Conn, secret bl
 
 // call sends a request. With errNoKey the answer may have a brief status.
 func (c *client) call(ctx context.Context, addr string, q request) (a answer, err error) {
-	raw, err := reachable.Dial(ctx, c.net.DialContext, "tcp", addr, dialTimeout)
+	raw, err := reachable.Dial(ctx, c.peer.Network(ctx).DialContext, "tcp", addr, dialTimeout)
 	if err != nil {
 		return a, fmt.Errorf("%w: %w", errUnreachable, err)
 	}

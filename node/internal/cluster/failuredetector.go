@@ -7,9 +7,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // Suspecter is the part of driver.Node that a FailureDetector needs.
@@ -26,12 +26,12 @@ type FailureDetector struct {
 	client   *peerapi.Client
 	peers    *PeerList
 	timings  core.Timing
-	network  driver.Network
+	network  peer.Network
 }
 
 // NewFailureDetector returns a detector that reports to election.
 func NewFailureDetector(election Suspecter, client *peerapi.Client, peers *PeerList, timings core.Timing,
-	network driver.Network,
+	network peer.Network,
 ) *FailureDetector {
 	return &FailureDetector{election: election, client: client, peers: peers, timings: timings, network: network}
 }

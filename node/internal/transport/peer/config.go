@@ -60,7 +60,7 @@ type Config struct {
 	BackoffMin  time.Duration // wait before the first redial
 	BackoffMax  time.Duration // longest wait between redials; a connection that lived this long resets the wait
 
-	// Net opens the connections. Nil means TCP on this machine, with keep-alives.
+	// Net opens the connections. Nil means TCP on this machine, from the address of Listen and with keep-alives.
 	Net Network
 
 	// Rand returns a random number in [0, n) for the waits between redials. It must be safe for concurrent use.
@@ -92,10 +92,13 @@ type Network interface {
 	DialContext(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// systemNetwork is the network of this machine.
-type systemNetwork struct {
-	net.ListenConfig
-	net.Dialer
+// Network returns the network for connections to peers when there is no [Link]: Net, or else this machine's network
+// with the address of Listen as the source. It may look up a host name.
+func (c Config) Network(ctx context.Context) Network {
+	if c.Net != nil {
+		return c.Net
+	}
+	return reachable.System{Source: c.Hosts().ListenIP(ctx, c.Listen), KeepAlive: keepAlive}
 }
 
 // DefaultConfig returns the limits for a cluster in one data centre. The caller sets ID, Listen, Key and Peers.

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/tls"
@@ -13,6 +14,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/raftify/reachable"
 )
 
 // logEvery is the minimum time between two log lines about repeated errors.
@@ -75,12 +78,14 @@ func New(cfg Config, h Handler, log zerolog.Logger) (*Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Net == nil {
-		cfg.Net = &systemNetwork{net.ListenConfig{KeepAliveConfig: keepAlive}, net.Dialer{KeepAliveConfig: keepAlive}}
-	}
-	ln, err := cfg.Hosts().Listen(context.Background(), cfg.Net, cfg.Listen)
+	system := reachable.System{KeepAlive: keepAlive}
+	ln, err := cfg.Hosts().Listen(context.Background(), cmp.Or[Network](cfg.Net, system), cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("listen for peers on %s: %w", cfg.Listen, err)
+	}
+	if cfg.Net == nil {
+		system.Source = ln.Addr().(*net.TCPAddr).AddrPort().Addr()
+		cfg.Net = system
 	}
 	l := &Link{
 		cfg: cfg, h: h, log: log, cert: cert, ln: ln,
@@ -146,6 +151,9 @@ func (l *Link) Close() error {
 
 // Addr returns the address on which the link listens.
 func (l *Link) Addr() net.Addr { return l.ln.Addr() }
+
+// Network returns the network over which the link connects to its peers.
+func (l *Link) Network() Network { return l.cfg.Net }
 
 // SetPeers replaces the list of peers. It closes the connections of peers that are not in the new list or have another
 // key there, and dials new peers. A new address takes effect with the next dial. After an error nothing has changed.
