@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/raftify/shellquote"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -200,7 +201,8 @@ func (s Service) readPrivate(path string, limit int64) ([]byte, error) {
 		return nil, fmt.Errorf("key file %s: not a regular file", path)
 	}
 	if mode := info.Mode().Perm(); !s.private(path, info) {
-		return nil, fmt.Errorf("%w: %s has mode %04o; run chmod 600 %s", ErrKeyReadable, path, mode, path)
+		return nil, fmt.Errorf("%w: %s has mode %04o; run chmod 600 %s", ErrKeyReadable, path, mode,
+			shellquote.Path(path))
 	}
 	return readAll(f, path, limit)
 }

@@ -108,7 +108,7 @@ func unquote(word string) string {
 func (s Service) Words(key string) []string {
 	words := unitWord.FindAllString(strings.Join(s.settings[key], " "), -1)
 	for i := range words {
-		words[i] = unquote(words[i])
+		words[i] = strings.ReplaceAll(unquote(words[i]), "%%", "%")
 	}
 	return words
 }

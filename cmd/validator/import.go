@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/cmd/validator/signstate"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // importer has the flags of the command import.
@@ -157,7 +158,8 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 				"this chain, or name a node with --rpc", err)
 		case err == nil && !started && g.Time <= in.Time:
 			return nil, report(cmd, "warning: the genesis_time has passed, and no RPC has a block of this chain. If "+
-				"the key has voted on it, run `baton-validator export --chain-id %s --out DIR` now", chain.ID)
+				"the key has voted on it, run `baton-validator export --chain-id %s --out DIR` now",
+				shellquote.Word(chain.ID))
 		case !started:
 			return nil, err
 		}

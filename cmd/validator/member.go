@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // minMachines is the smallest cluster that member remove leaves. One machine would have the only copy of the state.
@@ -120,9 +121,9 @@ func (m *newMember) add(cmd *cobra.Command, cfg *config) error {
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(m.out))
 	}
-	return report(cmd, "on the other machines run: baton-validator member add %s@%s --public-key %s\n%s"+
+	return report(cmd, "on the other machines run: baton-validator member add %s --public-key %s\n%s"+
 		"its config has node, sentries, rpc and metrics of this machine: change them if they differ",
-		id, m.peer.Addr, m.publicKey, describeMachine(m.out, written))
+		shellquote.Word(fmt.Sprintf("%s@%s", id, m.peer.Addr)), m.publicKey, describeMachine(m.out, written))
 }
 
 // files returns the files of the new machine. Its config is a copy of this machine's.

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/cmd/internal/terminal"
 	"github.com/baton-ha/baton/cmd/validator/signstate"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/shellquote"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -153,7 +154,8 @@ func (c *control) examineMachines(s *statusAnswer, members core.Configuration) {
 		switch {
 		case !m.Self && !slices.ContainsFunc(listed, func(p core.Peer) bool { return p.ID == m.ID }):
 			s.add(reasonMembers, "machine %s is a member, but not in this signer's config: restart it with the "+
-				"present one, or run `baton-validator member remove %[1]s` on the leader", m.ID)
+				"present one, or run `baton-validator member remove %s` on the leader", m.ID,
+				shellquote.Word(string(m.ID)))
 		case !m.Alive:
 			s.add(reasonMachineDown, "machine %s does not answer", m.ID)
 		case !m.Voter && s.Leader != "":
@@ -230,8 +232,8 @@ func (s *statusAnswer) examineWatch(v *validator, chain signstate.Chain) (height
 	}
 	if chain.Alarmed() {
 		s.add(reasonForeign, "chain %s: another signer has used the key at %v, so nothing is signed. Stop and disable "+
-			"that signer, and delete its key. Then run `baton-validator import --from-chain --chain-id %[1]s`",
-			v.ID, chain.Foreign)
+			"that signer, and delete its key. Then run `baton-validator import --from-chain --chain-id %s`",
+			v.ID, chain.Foreign, shellquote.Word(v.ID))
 	}
 	if !chain.Open() {
 		return height

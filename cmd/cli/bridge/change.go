@@ -21,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // none is the value of --limit and --fee for an asset without one.
@@ -135,8 +136,8 @@ func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return output.Text(cmd, "%s has the change: read it, and sign it with `bridge rotate --sets %[1]s`\n%s",
-				c.out, quorumWarning(&f.Keys.Approvers))
+			return output.Text(cmd, "%s has the change: read it, and sign it with `bridge rotate --sets %s`\n%s",
+				c.out, shellquote.Word(c.out), quorumWarning(&f.Keys.Approvers))
 		},
 	}
 	c.present.add(cmd)

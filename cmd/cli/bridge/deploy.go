@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 func newBridgeDeployCmd(p *command.Program) *cobra.Command {
@@ -83,9 +84,13 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			var commands []string
+			for _, path := range res.Configs {
+				commands = append(commands, fmt.Sprintf("%s run --config %s", p.Program, shellquote.Word(path)))
+			}
 			return output.Result(cmd, asJSON, res,
 				"contract %s of bridge %s is in block %d; start its roles with\n%s%s%s%s", res.Contract, res.Name,
-				res.Start, output.Lines(fmt.Sprintf("  %s run --config ", p.Program), res.Configs),
+				res.Start, output.Lines("  ", commands),
 				deployAdvice(&added.Bridge, res.Submitters), quorumWarning(&g.Approvers),
 				output.Lines("on its machine a role needs ", res.Needs))
 		},

@@ -21,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/evm/ethwire"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // rotateFlags are those of `bridge rotate`.
@@ -226,11 +227,12 @@ func (r *rotateFlags) sendToChain(cmd *cobra.Command, p *command.Program, f *set
 	receipt, err := c.NewSender(key).Send(ctx, text)
 	if errors.Is(err, client.ErrUnknownOutcome) {
 		return fmt.Errorf("send the change to the chain: %w; repeat the same command: a change is never applied "+
-			"twice. If the chain already has this version of the keys, use --changed %s from now on", err, r.sets)
+			"twice. If the chain already has this version of the keys, use --changed %s from now on", err,
+			shellquote.Word(r.sets))
 	}
 	if err != nil {
 		return fmt.Errorf("send the change to the chain: %w", err)
 	}
 	return output.Text(cmd, "the chain has the change in block %d: use --changed %s from now on\n", receipt.Height,
-		r.sets)
+		shellquote.Word(r.sets))
 }

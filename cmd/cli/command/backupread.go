@@ -26,6 +26,7 @@ import (
 	"github.com/baton-ha/baton/node/admin/backup"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // storeFlags select a backup store, or a prefix or state within it, and the backup key.
@@ -79,7 +80,7 @@ func (f *storeFlags) read(cmd *cobra.Command, use func() error) error {
 	}
 	if doubt, ok := errors.AsType[*backup.ChoiceError](err); ok {
 		for _, c := range doubt.Choices {
-			cmd.PrintErrf("%s  %s\n", f.location(c.Name), c.Text)
+			cmd.PrintErrf("%s  %s\n", shellquote.Word(f.location(c.Name)), c.Text)
 		}
 		return fmt.Errorf("%w; name one of the above in --from", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // natHelp ends the help of each flag that names the host of a new node.
@@ -162,9 +163,9 @@ func initText(program config.Program, opts config.InitOptions, res *config.InitR
 // startCommand returns the shell command that starts node i, whose config.json is at path.
 func startCommand(program config.Program, opts config.InitOptions, i int, path string) string {
 	if !opts.Systemd {
-		return fmt.Sprintf("%s run --config %s", program, path)
+		return fmt.Sprintf("%s run --config %s", program, shellquote.Word(path))
 	}
 	host, _, _ := strings.Cut(opts.Hosts[i], "=")
-	return fmt.Sprintf("scp -pr %s/. root@%s:%s/ && ssh root@%[2]s systemctl enable --now %[4]s", filepath.Dir(path),
-		host, program.ConfigDir(), program)
+	return fmt.Sprintf("scp -pr %s %s && ssh root@%s systemctl enable --now %s",
+		shellquote.Path(filepath.Dir(path)+"/."), shellquote.Remote(host, program.ConfigDir()+"/"), host, program)
 }

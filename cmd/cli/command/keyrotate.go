@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/operator"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // rotateFlags are the flags of `key rotate-processor`.
@@ -72,9 +73,10 @@ func (f *rotateFlags) writeRequest(cmd *cobra.Command, req api.RotationRequest) 
 		return err
 	}
 	return output.Result(cmd, f.admin.asJSON, req, "%s asks for the key %s. Nothing has changed yet. Run\n"+
-		"  %[3]s key grant --key ROOT_KEY_FILE %[1]s    # where the root key is\n"+
-		"  %[3]s key rotate-processor --config %[4]s --grant %[1]s\n",
-		f.request, req.Grant.PublicKey, f.admin.program.Program, f.admin.ConfigFile)
+		"  %[3]s key grant --key ROOT_KEY_FILE %[5]s    # where the root key is\n"+
+		"  %[3]s key rotate-processor --config %[4]s --grant %[5]s\n",
+		f.request, req.Grant.PublicKey, f.admin.program.Program, shellquote.Word(f.admin.ConfigFile),
+		shellquote.Path(f.request))
 }
 
 func newKeyGrantCmd(p *Program) *cobra.Command {

@@ -25,6 +25,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/shellquote"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -194,7 +195,7 @@ func (p *Program) bestCopyText(o *recovery.Overview, chainID string) string {
 	if best.State != nil {
 		text += fmt.Sprintf("\nThe best copy is the backup of block %d. If no better disk can be brought back, stop "+
 			"all old nodes,\nand follow BACKUP.md with:\n  %s restore --from %s --key FILE --hosts HOSTS --out DIR\n",
-			best.State.Height, p.Program, best.State.Prefix)
+			best.State.Height, p.Program, shellquote.Word(best.State.Prefix))
 		if best.AddDisk {
 			text += fmt.Sprintf("%s has later blocks that are not known to be final. To keep them, pass its data "+
 				"directory to\n`recover start --restored` with --from.\n", best.Node)
@@ -203,7 +204,7 @@ func (p *Program) bestCopyText(o *recovery.Overview, chainID string) string {
 	}
 	lost, condition := "", "If the cluster cannot elect a leader"
 	if len(o.Silent) > 0 {
-		lost = " --lost " + strings.Join(o.Silent, ",")
+		lost = " --lost " + shellquote.Word(strings.Join(o.Silent, ","))
 		condition = "If the nodes that do not respond are lost for good"
 	}
 	return text + fmt.Sprintf("\nThe best copy is the disk of %s. %s, stop %[1]s and run there:\n"+

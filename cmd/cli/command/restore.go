@@ -23,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/reachable"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // The directory that `restore` writes for `recover start --restored`, and its files.
@@ -196,14 +197,15 @@ func (f *restoreFlags) text(res restoreResult) string {
 		"Install the package on the new machines, and copy their files. On an old machine, first move its\n"+
 		"config, data_dir and meta_dir away: the copy would destroy its keys.\n", output.Lines("Note: ", res.Notes))
 	var hosts []string
-	for i, peer := range res.Peers {
+	for _, peer := range res.Peers {
 		host, _, _ := net.SplitHostPort(peer.Addr)
 		hosts = append(hosts, host)
-		fmt.Fprintf(&b, "  ssh root@%s test ! -e %s/config.json && scp -pr %s/. root@%[1]s:%[2]s/\n", host,
-			p.ConfigDir(), filepath.Join(f.out, res.Peers[i].ID))
+		fmt.Fprintf(&b, "  ssh root@%s test ! -e %s/config.json && scp -pr %s %s\n", host, p.ConfigDir(),
+			shellquote.Path(filepath.Join(f.out, peer.ID)+"/."), shellquote.Remote(host, p.ConfigDir()+"/"))
 	}
 	start := fmt.Sprintf("systemctl enable --now %s %[1]s-backup.timer", p.Name)
-	fmt.Fprintf(&b, "  scp -pr %s root@%s:\n", filepath.Join(f.out, restoredDir), hosts[0])
+	fmt.Fprintf(&b, "  scp -pr %s %s\n", shellquote.Path(filepath.Join(f.out, restoredDir)),
+		shellquote.Remote(hosts[0], ""))
 	if len(hosts) > 1 {
 		fmt.Fprintf(&b, "Start the nodes on %s:\n  %s\n", strings.Join(hosts[1:], ", "), start)
 	}
@@ -212,6 +214,6 @@ func (f *restoreFlags) text(res restoreResult) string {
 	prefix, _, _ := strings.Cut(v.state.Name, "/")
 	fmt.Fprintf(&b, "When the cluster serves clients, bring the old blocks and receipts back from here:\n"+
 		"  %s backup blocks --from %s --key %s | ssh root@%s %[1]s block import --in -\n",
-		p.Name, f.location(prefix), f.keyFile, hosts[0])
+		p.Name, shellquote.Word(f.location(prefix)), shellquote.Word(f.keyFile), hosts[0])
 	return b.String()
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/raftify/shellquote"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -336,7 +337,7 @@ func (f *TxFlags) resendFlags() string {
 	if f.salt == "" {
 		return fmt.Sprintf("--nonce %d", f.nonce)
 	}
-	return fmt.Sprintf("--nonce %d --salt %s", f.nonce, f.salt)
+	return fmt.Sprintf("--nonce %d --salt %s", f.nonce, shellquote.Word(f.salt))
 }
 
 // withHint adds a hint to an error.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // This file compares the surviving disks with the states in the backup store (PROTOCOL F9).
@@ -41,7 +42,7 @@ type SavedState struct {
 func (s SavedState) UnrestorableText() string {
 	return fmt.Sprintf("The backup store has blocks up to %d, but those above its state of block %d cannot be "+
 		"restored. To keep a record of the affected transactions, export them with `backup blocks --from %s`.\n",
-		s.LastBlock, s.Height, s.Prefix)
+		s.LastBlock, s.Height, shellquote.Word(s.Prefix))
 }
 
 // ahead returns the best state that may contain a block which a recovery from the given disk would lose, or nil.
@@ -87,7 +88,8 @@ func refuseOlderThanBackup(own *NodeStatus, others []*NodeStatus, o *Options) er
 	}
 	return fmt.Errorf("%w: the backup store has the state of block %d%s, and this node's final blocks end at %d: "+
 		"continue from the backup with `restore --from %s` (see `recover show`), or use `--force stale` to give up "+
-		"the transactions that only the backup has", ErrRefused, state.Height, whose, own.Final.Height, state.Prefix)
+		"the transactions that only the backup has", ErrRefused, state.Height, whose, own.Final.Height,
+		shellquote.Word(state.Prefix))
 }
 
 // BestCopy is the copy of the chain from which a recovery should continue.

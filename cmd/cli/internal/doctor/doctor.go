@@ -23,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 const (
@@ -89,7 +90,8 @@ func (d *Diagnosis) checkFiles(ctx context.Context, n *operator.Node, c *config.
 	}
 	for _, path := range []string{n.ConfigFile, c.Paths().Genesis, c.Paths().DataDir} {
 		if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o002 != 0 {
-			d.add(api.LevelWarning, subject, "every user may change %s: run chmod o-w", path)
+			d.add(api.LevelWarning, subject, "every user may change %s: run chmod o-w %s", path,
+				shellquote.Path(path))
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"syscall"
 
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // usedPaths returns the existing files that a node reads, and the directories to which it writes.
@@ -139,12 +140,13 @@ func checkSandbox(c *config.Config, read, write []string) error {
 		mustExist = append(mustExist, dir)
 		writable = append(writable, dir)
 		forbidden = append(forbidden, "write to "+dir)
-		lines = append(lines, "[Unit]", "RequiresMountsFor="+dir, "[Service]", "ReadWritePaths="+dir)
+		word := unitWord(dir)
+		lines = append(lines, "[Unit]", "RequiresMountsFor="+word, "[Service]", "ReadWritePaths="+word)
 	}
 	for _, dir := range mustExist {
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) && filepath.IsAbs(dir) {
-			errs = append(errs, fmt.Errorf("%s does not exist: mount it, or run `install -d -o %s %[1]s`", dir,
-				s.Value("User")))
+			errs = append(errs, fmt.Errorf("%s does not exist: mount it, or run `install -d -o %s %s`", dir,
+				s.Value("User"), shellquote.Word(dir)))
 		}
 	}
 	const bind = "CAP_NET_BIND_SERVICE" // it has no effect in a user namespace
@@ -158,9 +160,27 @@ func checkSandbox(c *config.Config, read, write []string) error {
 	if len(lines) == 0 {
 		return errors.Join(errs...)
 	}
-	return errors.Join(append(errs, fmt.Errorf(`%s may not %s; add this drop-in: mkdir -p %s && `+
-		`printf '%s\n' >>%[3]s/sandbox.conf && systemctl daemon-reload`, s.Unit,
-		strings.Join(forbidden, " or "), "/etc/systemd/system/"+s.Unit+".d", strings.Join(lines, `\n`)))...)
+	return errors.Join(append(errs, fmt.Errorf("%s may not %s; add this drop-in: %s && systemctl daemon-reload", s.Unit,
+		strings.Join(forbidden, " or "), dropInCommand("/etc/systemd/system/"+s.Unit+".d", lines)))...)
+}
+
+// dropInCommand returns the shell command that appends lines to sandbox.conf in dir.
+func dropInCommand(dir string, lines []string) string {
+	words := make([]string, len(lines))
+	for i, line := range lines {
+		words[i] = shellquote.Word(line)
+	}
+	return fmt.Sprintf(`mkdir -p %s && printf '%%s\n' %s >>%[1]s/sandbox.conf`, shellquote.Word(dir),
+		strings.Join(words, " "))
+}
+
+// unitWord returns a path as one entry of a list in a unit file (systemd.syntax(7)).
+func unitWord(path string) string {
+	path = strings.ReplaceAll(path, "%", "%%")
+	if !strings.ContainsAny(path, ` "'\`) {
+		return path
+	}
+	return `"` + strings.NewReplacer(`"`, `\"`, `\`, `\\`).Replace(path) + `"`
 }
 
 // privilegedPort returns a port of the node for which a process needs a capability, or 0.
