@@ -49,6 +49,10 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 	if moved, _ := next.Self(); next.Raftify.Gossip() != m.Gossip || moved.Addr != m.Peer {
 		return nil, fmt.Errorf("%s: the addresses of %s come from elsewhere, such as the environment", path, c.ID)
 	}
+	if c.API.TLSCert != "" {
+		m.Notes = append(m.Notes, fmt.Sprintf("the node needs a new certificate, unless %s already covers the address "+
+			"that clients will use: see \"Issue a certificate\" in OPERATING.md", c.Paths().TLSCert))
+	}
 	return m, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -109,4 +110,13 @@ func TestRenewalOfCertificates(t *testing.T) {
 		clitest.MustHave(t, refused(t, s.on(0, "config check")...), "cert.pem", "expired")
 	}
 	until(t, s.on(0, "status"), "OK: 1 of 1")
+}
+
+func TestMoveMentionsTheCertificate(t *testing.T) {
+	s := newSite(t, 1)
+	if out := s.good(s.on(0, "member move --host "+ownHost())...); strings.Contains(out, "new certificate") {
+		t.Errorf("a node without TLS needs no certificate:\n%s", out)
+	}
+	s.useTLS(0, freshLeaf, freshIssuer)
+	clitest.MustHave(t, s.good(s.on(0, "member move --host "+ownHost())...), "new certificate", s.file(0, "cert.pem"))
 }

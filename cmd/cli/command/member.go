@@ -191,7 +191,8 @@ func newMemberMoveCmd(p *Program) *cobra.Command {
 		Use: "move --host HOST", Short: "Give this node another address", Args: cobra.NoArgs,
 		Long: "move is for a node that keeps its data directory and its keys, and gets another address. It checks\n" +
 			"that the node may stop, gives the new address to all members, and writes it into the config file.\n" +
-			"Then stop the node, and start it at the new address. The other nodes need no change.\n\n" +
+			"Then stop the node, and start it at the new address. The other nodes need no change.\n" +
+			"If the API uses TLS, the node needs a new certificate for the new address.\n\n" +
 			"If the node does not run, only its config file changes. At its start the node announces only\n" +
 			"its gossip address. Run the same command again then, so that the members get its peer address.",
 		Example: "  baton member move --host 10.0.1.2",
@@ -204,8 +205,9 @@ func newMemberMoveCmd(p *Program) *cobra.Command {
 			if !running {
 				again = ", and run this command again: the members still have its old peer address"
 			}
-			return output.Result(cmd, admin.asJSON, move.JoinResult, "%s has the address %s now: restart it there%s\n",
-				move.ID, move.Gossip, again)
+			return output.Result(cmd, admin.asJSON, move.JoinResult,
+				"%s has the address %s now: restart it there%s\n%s", move.ID, move.Gossip, again,
+				output.Lines("Note: ", move.Notes))
 		},
 	}
 	admin.add(cmd, p)
