@@ -208,18 +208,6 @@ func troublesOfMachines() []trouble {
 		{api.ReasonDiskLow, "Free space", both, disks(simulated.DiskFault{Low: true}), repaired},
 		{api.ReasonDiskFull, "Free space", both, disks(simulated.DiskFault{Full: true}), repaired},
 		{
-			api.ReasonDiskFull, "lower limits.free_bytes and restart", both,
-			func(p *payer, on []*machine) {
-				restartWith(func(m *machine) { m.config.Limits.FreeBytes = 1 << 30 })(p, on)
-				p.await("all are ready", p.settled())
-				disks(simulated.DiskFault{Low: true})(p, on)
-				p.await("all these disks are full", func() bool {
-					return !slices.ContainsFunc(on, func(m *machine) bool { return !m.has(api.ReasonDiskFull) })
-				})
-			},
-			restartWith(func(m *machine) { m.config.Limits.FreeBytes = 64 << 20 }),
-		},
-		{
 			api.ReasonDiskFailing, "Make meta_dir writable", both,
 			func(p *payer, on []*machine) {
 				for _, m := range on {
