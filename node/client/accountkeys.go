@@ -33,19 +33,23 @@ func accountKeys(key PrivateKey) (keys AccountKeys, first ed25519.PublicKey, err
 	if len(keys.Keys) == 0 || several && len(keys.Account) != ed25519.PublicKeySize {
 		return keys, nil, fmt.Errorf("an account needs its id and a key: %w", ErrBadMessage)
 	}
-	if first, _, err = signerOf(keys.Keys[0]); !several {
-		keys.Account = first
+	signer, err := signerOf(keys.Keys[0])
+	if !several {
+		keys.Account = signer.public
 	}
-	return keys, first, err
+	return keys, signer.public, err
 }
 
 // sign returns a transaction with the signatures of all keys.
 func (k AccountKeys) sign(payload []byte) (tx *block.Tx, err error) {
-	_, sign, err := signerOf(k.Keys[0])
+	signer, err := signerOf(k.Keys[0])
 	if err != nil {
 		return nil, err
 	}
-	tx = sign(payload)
+	tx = &block.Tx{Payload: payload}
+	if tx.Signature, err = signer.sign(payload); err != nil {
+		return nil, err
+	}
 	for _, key := range k.Keys[1:] {
 		if tx, err = Cosign(tx, key); err != nil {
 			return nil, err
@@ -55,18 +59,21 @@ func (k AccountKeys) sign(payload []byte) (tx *block.Tx, err error) {
 }
 
 // Cosign returns a copy of a transaction with the signature of one more key. The hash stays the same. A key that has
-// signed already changes nothing. Cosign returns [ErrBadMessage].
+// signed already changes nothing. Cosign returns [ErrBadMessage], or the error of a [crypto.Signer].
 func Cosign(tx *block.Tx, key PrivateKey) (*block.Tx, error) {
-	public, sign, err := signerOf(key)
+	signer, err := signerOf(key)
 	if err != nil {
 		return nil, err
 	}
-	own := block.KeySignature{PublicKey: block.Key(public), Signature: sign(tx.Payload).Signature}
-	if own.Signature == tx.Signature || slices.Contains(tx.Signatures, own) {
+	if signer.hasSigned(tx) {
 		return tx, nil
 	}
 	if len(tx.Signatures) == block.MaxTxSignatures {
 		return nil, fmt.Errorf("more than %d signatures: %w", block.MaxTxSignatures, ErrBadMessage)
+	}
+	own := block.KeySignature{PublicKey: block.Key(signer.public)}
+	if own.Signature, err = signer.sign(tx.Payload); err != nil {
+		return nil, err
 	}
 	return &block.Tx{Payload: tx.Payload, Signature: tx.Signature, Signatures: append(slices.Clip(tx.Signatures), own)},
 		nil

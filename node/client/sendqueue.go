@@ -16,12 +16,12 @@ import (
 const (
 	// maxBatch limits the calls in a batch, so that their transactions and a no-op for each fit into one request.
 	maxBatch = api.MaxList / 2
-	// maxHookTime closes a batch once its hooks have taken this long. Otherwise the first calls of a large batch could
-	// time out before anything is sent.
-	maxHookTime = 100 * time.Millisecond
+	// maxSignTime closes a batch once its signatures and hooks have taken this long. Otherwise the first calls of a
+	// large batch could time out before anything is sent.
+	maxSignTime = 100 * time.Millisecond
 	// Calls with less than minTimeLeft until their deadline go to the back of the queue. Under overload, the oldest
 	// calls would otherwise take every turn and then time out, and no call would succeed.
-	minTimeLeft = 3 * maxHookTime
+	minTimeLeft = 3 * maxSignTime
 )
 
 // sendQueue runs the calls of a [Sender], one batch at a time. It signs the waiting calls with consecutive nonces, and
@@ -120,13 +120,13 @@ func (q *sendQueue) sign(calls []*sendCall) []*flight {
 	next, err := nextDraft(ctx, q.client, q.key)
 	cancel()
 	var batch []*flight
-	var hookTime time.Duration
+	var signTime time.Duration
 	for i, c := range calls {
 		if err != nil {
 			c.giveUp(err)
 			continue
 		}
-		if hookTime >= maxHookTime {
+		if signTime >= maxSignTime {
 			q.requeue(calls[i:])
 			break
 		}
@@ -141,9 +141,7 @@ func (q *sendQueue) sign(calls []*sendCall) []*flight {
 			next.Nonce++
 		case <-c.done:
 		}
-		if c.hook != nil {
-			hookTime += time.Since(start)
-		}
+		signTime += time.Since(start)
 	}
 	return batch
 }

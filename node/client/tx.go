@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -96,7 +97,7 @@ type Draft struct {
 	Messages []json.RawMessage
 }
 
-// Sign returns the signed transaction, or [ErrBadMessage]. It sends no request.
+// Sign returns the signed transaction, [ErrBadMessage], or the error of a [crypto.Signer]. It sends no request.
 func (d Draft) Sign(key PrivateKey) (*block.Tx, error) {
 	keys, first, err := accountKeys(key)
 	switch {
@@ -152,16 +153,19 @@ func draftOf(tx *block.Tx, key PrivateKey) (draft Draft, genuine bool, err error
 	}
 	genuine = true
 	for _, k := range keys.Keys {
-		signed, err := Cosign(tx, k)
-		genuine = genuine && err == nil && signed == tx
+		signer, err := signerOf(k)
+		genuine = genuine && err == nil && signer.hasSigned(tx)
 	}
 	return Draft{
 		Chain: Chain{ID: p.ChainID, Genesis: p.Genesis}, Nonce: p.Nonce, MaxHeight: p.MaxHeight, Messages: p.Messages,
 	}, genuine, nil
 }
 
-// PrivateKey is the key of an account: an [ed25519.PrivateKey], an [*ethsig.PrivateKey] on chains with a bridge, or
-// [AccountKeys].
+// PrivateKey is the key of an account: an [ed25519.PrivateKey], any other [crypto.Signer] with an Ed25519 public key
+// (such as a key in an HSM), an [*ethsig.PrivateKey] on chains with a bridge, or [AccountKeys].
+//
+// The client verifies each signature of a crypto.Signer. If signing fails, the call returns the error and uses no
+// nonce. A context cannot interrupt Sign, so the signer needs its own timeout.
 type PrivateKey interface{ Public() crypto.PublicKey }
 
 // AccountOf returns the public key that identifies the account of a key, or [ErrBadMessage].
@@ -170,26 +174,60 @@ func AccountOf(key PrivateKey) (ed25519.PublicKey, error) {
 	return keys.Account, err
 }
 
-// signerOf returns the public key of one key, and the function that signs its transactions. It returns [ErrBadMessage]
-// for another type.
-func signerOf(key PrivateKey) (account ed25519.PublicKey, sign func(payload []byte) *block.Tx, err error) {
+// keySigner signs and verifies transaction payloads with one key.
+type keySigner struct {
+	public ed25519.PublicKey
+	sign   func(payload []byte) (block.Signature, error)
+	verify func(payload []byte, signature block.Signature) bool
+}
+
+// hasSigned reports whether tx carries a valid signature of the key. It does not use the private key.
+func (s keySigner) hasSigned(tx *block.Tx) bool {
+	return s.verify(tx.Payload, tx.Signature) || slices.ContainsFunc(tx.Signatures, func(x block.KeySignature) bool {
+		return x.PublicKey == block.Key(s.public) && s.verify(tx.Payload, x.Signature)
+	})
+}
+
+// signerOf returns the signer for a single key, or [ErrBadMessage] for an unsupported type.
+func signerOf(key PrivateKey) (keySigner, error) {
+	var s keySigner
+	s.verify = func(payload []byte, signature block.Signature) bool {
+		return (&block.Tx{Payload: payload, Signature: signature}).Verify(s.public)
+	}
 	switch k := key.(type) {
 	case ed25519.PrivateKey:
 		if len(k) != ed25519.PrivateKeySize {
-			return nil, nil, fmt.Errorf("private key has %d bytes, must have %d: %w", len(k), ed25519.PrivateKeySize,
+			return s, fmt.Errorf("private key has %d bytes, must have %d: %w", len(k), ed25519.PrivateKeySize,
 				ErrBadMessage)
 		}
-		return ed25519.PublicKey(k[ed25519.PrivateKeySize-ed25519.PublicKeySize:]), func(payload []byte) *block.Tx {
-			return block.SignTx(k, payload)
-		}, nil
+		s.public = ed25519.PublicKey(k[ed25519.PrivateKeySize-ed25519.PublicKeySize:])
+		s.sign = func(payload []byte) (block.Signature, error) { return block.SignTx(k, payload).Signature, nil }
 	case *ethsig.PrivateKey:
 		a := k.Address()
-		account = append(make([]byte, ed25519.PublicKeySize-len(a)), a[:]...)
-		return account, func(payload []byte) *block.Tx {
-			return &block.Tx{Payload: payload, Signature: k.SignText(block.TxSignedBytes(payload))}
-		}, nil
+		s.public = append(make([]byte, ed25519.PublicKeySize-len(a)), a[:]...)
+		s.sign = func(payload []byte) (block.Signature, error) { return k.SignText(block.TxSignedBytes(payload)), nil }
+		s.verify = func(payload []byte, signature block.Signature) bool {
+			return ethsig.VerifyText(a, block.TxSignedBytes(payload), signature)
+		}
+	case crypto.Signer:
+		if s.public, _ = k.Public().(ed25519.PublicKey); len(s.public) != ed25519.PublicKeySize {
+			return s, fmt.Errorf("signer of type %T has no Ed25519 public key: %w", key, ErrBadMessage)
+		}
+		s.sign = func(payload []byte) (block.Signature, error) {
+			raw, err := k.Sign(rand.Reader, block.TxSignedBytes(payload), crypto.Hash(0))
+			if err != nil {
+				return block.Signature{}, fmt.Errorf("sign the transaction: %w", err)
+			}
+			if len(raw) != ed25519.SignatureSize || !s.verify(payload, block.Signature(raw)) {
+				return block.Signature{}, errors.New("the signer returned an invalid signature: it must sign the " +
+					"message itself with Ed25519, not a hash of it")
+			}
+			return block.Signature(raw), nil
+		}
+	default:
+		return s, fmt.Errorf("private key of type %T: %w", key, ErrBadMessage)
 	}
-	return nil, nil, fmt.Errorf("private key of type %T: %w", key, ErrBadMessage)
+	return s, nil
 }
 
 func transferMessages(transfers []Transfer) ([]json.RawMessage, error) {
