@@ -93,16 +93,30 @@ type Grant struct {
 	Signatures []KeySignature `json:"signatures"`
 }
 
-func (g *Grant) signedBytes(genesis Hash) []byte {
+// SignedBytes returns the message that the grant's signatures cover, for the chain whose block 0 has the hash genesis.
+func (g *Grant) SignedBytes(genesis Hash) []byte {
 	return binary.BigEndian.AppendUint64(slices.Concat([]byte(grantDomain), genesis[:], g.PublicKey[:]), g.Serial)
 }
 
 // Sign adds the signature of a key, for the chain whose block 0 has the hash genesis.
 func (g *Grant) Sign(genesis Hash, key ed25519.PrivateKey) {
-	own := KeySignature{KeyOf(key), Signature(sign(key, g.signedBytes(genesis)))}
-	if !slices.Contains(g.Signatures, own) {
-		g.Signatures = append(slices.Clip(g.Signatures), own)
+	g.add(KeySignature{KeyOf(key), Signature(sign(key, g.SignedBytes(genesis)))})
+}
+
+// AddSignature adds a signature that was made elsewhere, and reports whether it is valid for key. An invalid signature
+// is not added.
+func (g *Grant) AddSignature(genesis Hash, key Key, signature []byte) bool {
+	valid := verify(key[:], g.SignedBytes(genesis), signature)
+	if valid {
+		g.add(KeySignature{key, Signature(signature)})
 	}
+	return valid
+}
+
+// add replaces any earlier signature of the same key, because a grant may list each key only once.
+func (g *Grant) add(s KeySignature) {
+	sameKey := func(x KeySignature) bool { return x.PublicKey == s.PublicKey }
+	g.Signatures = append(slices.DeleteFunc(slices.Clone(g.Signatures), sameKey), s)
 }
 
 // Rotation replaces the processor key.
@@ -221,7 +235,7 @@ func (s Signers) CheckGrant(genesis Hash, g *Grant) error {
 		if !slices.Contains(by.PublicKeys, x.PublicKey) {
 			return badRotation("%s is no %s of this chain", x.PublicKey, who)
 		}
-		if slices.Contains(seen, x.PublicKey) || !verify(x.PublicKey[:], g.signedBytes(genesis), x.Signature[:]) {
+		if slices.Contains(seen, x.PublicKey) || !verify(x.PublicKey[:], g.SignedBytes(genesis), x.Signature[:]) {
 			return badRotation("the signature of %s is repeated, or not one of this grant on this chain", x.PublicKey)
 		}
 		seen = append(seen, x.PublicKey)

@@ -29,10 +29,18 @@ func readJSONFile(path string, v any) error {
 // writeJSONFile writes a file without secrets.
 func writeJSONFile(path string, v any) error {
 	data, err := json.MarshalIndent(v, "", "  ")
-	if err := errors.Join(err, spareKeyFile(path)); err != nil {
+	if err != nil {
 		return err
 	}
-	return os.WriteFile(path, append(data, '\n'), 0o644)
+	return writePublicFile(path, append(data, '\n'))
+}
+
+// writePublicFile writes a file that everyone may read. It refuses to overwrite a private key.
+func writePublicFile(path string, data []byte) error {
+	if err := spareKeyFile(path); err != nil {
+		return err
+	}
+	return os.WriteFile(path, data, 0o644)
 }
 
 // spareKeyFile returns an error if the output of a command would overwrite a private key.

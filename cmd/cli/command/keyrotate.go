@@ -2,11 +2,10 @@ package command
 
 import (
 	"context"
-	"errors"
+	"os"
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/operator"
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/node/api"
@@ -79,22 +78,36 @@ func (f *rotateFlags) writeRequest(cmd *cobra.Command, req api.RotationRequest) 
 		shellquote.Path(f.request))
 }
 
+// grantFlags are the flags of `key grant`. Exactly one of them is set.
+type grantFlags struct{ key, bytes, signature string }
+
 func newKeyGrantCmd(p *Program) *cobra.Command {
-	var file string
+	var f grantFlags
 	cmd := &cobra.Command{
-		Use: "grant --key ROOT_KEY_FILE REQUEST", Short: "Permit a new processor key with a root key",
-		Args: cobra.ExactArgs(1),
+		Use:   "grant (--key ROOT_KEY_FILE | --bytes FILE | --signature FILE) REQUEST",
+		Short: "Permit a new processor key with a root key", Args: cobra.ExactArgs(1),
 		Long: "grant adds the signature of a root key to a file of `baton key rotate-processor --request`. It\n" +
 			"needs no connection. The key that it names can sign the whole chain afterwards: compare it with\n" +
-			"the one that the request has printed.",
+			"the one that the request has printed.\n\n" +
+			"If the root key is in an HSM, write the message with --bytes, sign that file with Ed25519, and\n" +
+			"add the result with --signature.",
 		Example: "  baton key grant --key root1.json request.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var req api.RotationRequest
-			key, err := p.LoadKey(file)
-			if err := errors.Join(err, readJSONFile(args[0], &req)); err != nil {
+			if err := readJSONFile(args[0], &req); err != nil {
 				return err
 			}
-			if err := operator.Grant(&req, key); err != nil {
+			if err := operator.CheckSerial(&req); err != nil {
+				return err
+			}
+			if f.bytes != "" {
+				if err := writePublicFile(f.bytes, req.Grant.SignedBytes(req.Genesis)); err != nil {
+					return err
+				}
+				return output.Text(cmd, "wrote %s; signing it lets %s sign chain %s (genesis %s)\n", f.bytes,
+					req.Grant.PublicKey, req.ChainID, req.Genesis)
+			}
+			if err := f.sign(p, &req); err != nil {
 				return err
 			}
 			if err := writeJSONFile(args[0], req); err != nil {
@@ -104,6 +117,26 @@ func newKeyGrantCmd(p *Program) *cobra.Command {
 				req.Grant.PublicKey, req.ChainID, req.Genesis, args[0], len(req.Grant.Signatures))
 		},
 	}
-	flagset.AddKey(cmd, &file)
+	cmd.Flags().StringVar(&f.key, "key", "", "root key file to sign with")
+	cmd.Flags().StringVar(&f.bytes, "bytes", "", "only write the message to be signed to this file")
+	cmd.Flags().StringVar(&f.signature, "signature", "", "file with a raw 64-byte Ed25519 signature of that message")
+	cmd.MarkFlagsOneRequired("key", "bytes", "signature")
+	cmd.MarkFlagsMutuallyExclusive("key", "bytes", "signature")
 	return cmd
+}
+
+// sign adds the signature from --signature or --key to a request.
+func (f *grantFlags) sign(p *Program, req *api.RotationRequest) error {
+	if f.signature != "" {
+		signature, err := os.ReadFile(f.signature)
+		if err != nil {
+			return err
+		}
+		return operator.AddSignature(req, signature)
+	}
+	key, err := p.LoadKey(f.key)
+	if err != nil {
+		return err
+	}
+	return operator.Grant(req, key)
 }

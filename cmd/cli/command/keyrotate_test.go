@@ -27,8 +27,10 @@ func TestGrant(t *testing.T) {
 	}
 	write(time.Now().Add(48 * time.Hour))
 	clitest.MustHave(t, refused(t, "key", "grant", "--key", root, file), "check the clocks")
+	clitest.MustHave(t, refused(t, "key", "grant", "--bytes", file+".bin", file), "check the clocks")
 	write(time.Now())
 	clitest.MustHave(t, refused(t, "key", "grant", "--key", other, file), "no root key of the chain c")
+	clitest.MustHave(t, refused(t, "key", "grant", "--bytes", root, file), "has a private key")
 	clitest.MustHave(t, good(t, "key", "grant", "--key", root, file), "request.json: 1")
 }
 

@@ -21,18 +21,34 @@ func (n *Node) PrepareRotation(ctx context.Context, forRoot bool) (req api.Rotat
 	return req, err
 }
 
-// Grant adds the signature of a root key to a request. It refuses one that would outrank those of the next days: the
-// serial is the time of the request.
-func Grant(req *api.RotationRequest, root ed25519.PrivateKey) error {
-	if key := block.KeyOf(root); !slices.Contains(req.Roots, key) {
-		return fmt.Errorf("%s is no root key of the chain %s", key, req.ChainID)
-	}
+// CheckSerial refuses a request that would outrank the requests of the coming days. The serial is the time of the
+// request. Call it before a root key signs.
+func CheckSerial(req *api.RotationRequest) error {
 	if now, serial := time.Now(), req.Grant.Serial; serial > uint64(now.Add(24*time.Hour).Unix()) {
 		return fmt.Errorf("the request's serial %d is more than a day after this machine's time, %d: check the "+
 			"clocks, and whether the node is hacked", serial, now.Unix())
 	}
+	return nil
+}
+
+// Grant signs a request with a root key.
+func Grant(req *api.RotationRequest, root ed25519.PrivateKey) error {
+	if key := block.KeyOf(root); !slices.Contains(req.Roots, key) {
+		return fmt.Errorf("%s is no root key of the chain %s", key, req.ChainID)
+	}
 	req.Grant.Sign(req.Genesis, root)
 	return nil
+}
+
+// AddSignature adds a root key's signature that was made elsewhere to a request.
+func AddSignature(req *api.RotationRequest, signature []byte) error {
+	for _, root := range req.Roots {
+		if req.Grant.AddSignature(req.Genesis, root, signature) {
+			return nil
+		}
+	}
+	return fmt.Errorf("the signature matches no root key of the chain %s: it must be a raw 64-byte Ed25519 signature "+
+		"of the file that --bytes wrote for this request, not of its hash", req.ChainID)
 }
 
 // RotateProcessor switches the chain to the processor key of a signed request. It returns all keys of the chain; the
