@@ -35,5 +35,8 @@
 // The program needs Linux, and either root or a kernel that allows user namespaces. It changes nothing outside its
 // sandbox, so nothing has to be cleaned up, not even after SIGKILL.
 //
+// `baton-chaos external` tests an existing cluster on other machines instead (internal/external). It only sends the
+// payments and checks the receipts, while scripts/ansible/chaos.yml injects the faults. It needs no sandbox.
+//
 // The program has a Go module of its own, so that baton does not depend on the libraries that only this program uses.
 package main

@@ -57,6 +57,9 @@ type settings struct {
 }
 
 func start(ctx context.Context) (int, error) {
+	if len(os.Args) > 1 && os.Args[1] == "external" {
+		return startExternal(ctx, os.Args[2:])
+	}
 	s, list, err := parse(os.Args[1:])
 	if errors.Is(err, flag.ErrHelp) {
 		return 0, nil
@@ -128,7 +131,7 @@ func parse(args []string) (*settings, bool, error) {
 	f.Usage = func() {
 		fmt.Fprintln(f.Output(),
 			"usage: baton-chaos [flags]\n\nbaton-chaos injects faults into a real cluster on this machine and checks "+
-				"that it keeps its promise.")
+				"that it keeps its promise.\nFor a cluster on other machines, see baton-chaos external --help.")
 		f.PrintDefaults()
 	}
 	if err := f.Parse(args); err != nil {

@@ -39,6 +39,8 @@ type Config struct {
 	Balance uint64
 	// Nondeterministic means that a leader may reject a payment because the application has given two results for it.
 	Nondeterministic bool
+	// Token is the clients' bearer token, for nodes with api.auth.
+	Token string
 }
 
 // StartBalance is the balance of every account at genesis.
@@ -199,10 +201,10 @@ func (l *Load) client(i int) (*client.Client, error) {
 
 func (l *Load) options() client.Options {
 	if l.cfg.Rate == 0 || l.cfg.DefaultTimeouts {
-		return client.Options{HTTP: l.http, Chain: client.Chain{ID: l.chainID}}
+		return client.Options{HTTP: l.http, Token: l.cfg.Token, Chain: client.Chain{ID: l.chainID}}
 	}
 	return client.Options{
-		HTTP: l.http, Chain: client.Chain{ID: l.chainID}, Hedge: 700 * time.Millisecond,
+		HTTP: l.http, Token: l.cfg.Token, Chain: client.Chain{ID: l.chainID}, Hedge: 700 * time.Millisecond,
 		AttemptTimeout: 10 * time.Second,
 		BackoffMin:     20 * time.Millisecond, BackoffMax: 500 * time.Millisecond,
 	}
