@@ -194,6 +194,7 @@ func TestGuide(t *testing.T) {
 			}
 			if strings.HasPrefix(name, "ansible") {
 				home["play"] = "testdata/play.sh"
+				home["baton-chaos"] = build(t, `CGO_ENABLED=0 go -C scripts/chaos build -o "$OUT" .`)
 			}
 			if name == "validator" {
 				home = map[string]string{

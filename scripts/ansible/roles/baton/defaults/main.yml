@@ -35,6 +35,16 @@ baton_base_port: 7000
 baton_initial_balance: 1000000 # of the account me.json in baton_secrets_dir; 0 creates no account
 baton_init_args: [] # further arguments for `baton init`, such as [--root, 2/3]
 
+# These apply to chaos.yml, which runs only if the inventory sets baton_test_cluster to true.
+baton_test_cluster: false
+baton_chaos_program: "{{ inventory_dir }}/baton-chaos"
+baton_chaos_key: "{{ baton_secrets_dir }}/me.json" # each run spends 60000 from this account
+baton_chaos_token: client # a name in baton_tokens, with the scopes submit and read
+baton_chaos_ca: "{{ baton_secrets_dir }}/ca.pem"
+baton_chaos_rate: 50 # payments per second
+baton_chaos_hold: 10 # how many seconds a partition lasts
+baton_chaos_timeout: 120 # after how many seconds a machine removes the firewall rules by itself
+
 # Optional, for each host:
 #   baton_id              the node's id (default: the host's name); a new chain needs the ids node1, node2 and so on
 #   baton_address         the address that other nodes and clients use (default: ansible_host, or the host's name)

@@ -1,0 +1,122 @@
+---
+- name: Check that the inventory marks the cluster as a test cluster
+  ansible.builtin.assert:
+    that: baton_test_cluster | bool
+    fail_msg: This playbook kills nodes and spends funds. It runs only if the inventory sets baton_test_cluster=true.
+    quiet: true
+
+- name: Check that all machines take part
+  ansible.builtin.assert:
+    that: ansible_play_hosts | length == groups.baton | length and groups.baton | length >= 3
+    fail_msg: The chaos tests need all machines of the inventory, and at least three. Do not use --limit.
+    quiet: true
+
+- name: Inspect the machine
+  baton_info: {program: "{{ baton_program }}"}
+  register: baton_node
+
+# This protects a production machine whose address has ended up in the inventory of a test cluster.
+- name: Check that the machine belongs to the test cluster
+  ansible.builtin.assert:
+    that:
+      - baton_node.id == baton_machine.id
+      - baton_node.chain == (lookup('file', baton_secrets_dir ~ '/genesis.json') | from_json).processor.public_key
+    fail_msg: "{{ inventory_hostname }} does not run {{ baton_machine.id }} of the chain in {{ baton_secrets_dir }}."
+    quiet: true
+
+- name: Check that nftables is installed and the node is healthy, and read its ports
+  ansible.builtin.shell:
+    cmd: |
+      set -e
+      nft --version >&2
+      {{ baton_program }} check --voter {{ baton_node.id }} --wait {{ baton_wait }} >&2
+      {{ baton_program }} config get raftify.bind_port
+      peer=$({{ baton_program }} config get peer.listen)
+      echo "${peer##*:}"
+  register: baton_chaos_ports
+  changed_when: false
+  check_mode: false
+
+- name: Inject the faults under load
+  when: not ansible_check_mode
+  vars:
+    baton_chaos_marks: "{{ baton_chaos_dir.path }}/marks"
+    baton_chaos_minority: "{{ (groups.baton | length - 1) // 2 }}"
+  block:
+    - name: Create a directory for the marks file
+      ansible.builtin.tempfile: {state: directory, prefix: baton-chaos.}
+      register: baton_chaos_dir
+      run_once: true
+      delegate_to: localhost
+      become: false
+
+    - name: Start the payments
+      ansible.builtin.command:
+        argv:
+          - "{{ baton_chaos_program }}"
+          - external
+          - --api={{ baton_machines.values() | map(attribute='api') | map('regex_replace', '^', 'https://') | join(',') }}
+          - --ca={{ baton_chaos_ca }}
+          - --token-file={{ baton_secrets_dir }}/tokens/{{ baton_chaos_token }}.token
+          - --key={{ baton_chaos_key }}
+          - --rate={{ baton_chaos_rate }}
+          - --marks={{ baton_chaos_marks }}
+      async: 86400 # baton-chaos has its own timeouts
+      poll: 0
+      register: baton_chaos_job
+      changed_when: true
+      run_once: true
+      delegate_to: localhost
+      become: false
+
+    - name: Wait until payments are flowing
+      ansible.builtin.async_status: {jid: "{{ baton_chaos_job.ansible_job_id }}"}
+      register: baton_chaos_start
+      until: baton_chaos_start.finished or baton_chaos_marks is exists
+      retries: 300
+      delay: 1
+      run_once: true
+      delegate_to: localhost
+      become: false
+
+    # `cut` is the number of nodes that are cut off. On three machines, a split with the leader in the minority would
+    # repeat the isolation, so a follower is cut off instead.
+    - name: Inject each fault
+      ansible.builtin.include_tasks: fault.yml
+      loop:
+        - {name: kill the leader, cut: 0, leader: true}
+        - {name: isolate the leader, cut: 1, leader: true}
+        - name: split {{ baton_chaos_minority }}+{{ groups.baton | length - baton_chaos_minority | int }}
+          cut: "{{ baton_chaos_minority }}"
+          leader: "{{ baton_chaos_minority | int > 1 }}"
+      loop_control: {loop_var: baton_fault, label: "{{ baton_fault.name }}"}
+
+    - name: Stop the payments
+      ansible.builtin.shell: echo end >>{{ baton_chaos_marks | quote }}
+      changed_when: true
+      run_once: true
+      delegate_to: localhost
+      become: false
+
+    - name: Check every receipt on every node
+      ansible.builtin.async_status: {jid: "{{ baton_chaos_job.ansible_job_id }}"}
+      register: baton_chaos_result
+      until: baton_chaos_result.finished
+      retries: 1800
+      delay: 2
+      run_once: true
+      delegate_to: localhost
+      become: false
+
+    - name: Print the longest client wait for each fault
+      ansible.builtin.debug: {msg: "{{ baton_chaos_result.stdout_lines }}"}
+      run_once: true
+
+  always:
+    # After a failure, this also stops baton-chaos.
+    - name: Delete the marks file
+      ansible.builtin.file: {path: "{{ baton_chaos_dir.path }}", state: absent}
+      when: baton_chaos_dir.path is defined
+      run_once: true
+      delegate_to: localhost
+      become: false
