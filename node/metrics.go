@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -8,7 +9,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -66,24 +66,30 @@ func (m *metrics) finalized(b *block.Block) {
 
 func (m *metrics) submitted(since time.Time) { m.submit.Observe(time.Since(since).Seconds()) }
 
-// collectFollowers sends the lag of each follower. Unlike a follower's own metrics, the leader's view also covers a
-// follower that is down or cut off.
+// collectFollowers sends the lag of each follower, measured by its acknowledgements. The follower's own height would
+// not do: it is unavailable while the follower is down, and keeps growing while the follower's disk is stalled.
 func (n *Node) collectFollowers(ch base.Samples) {
 	c := n.Cluster()
 	if c.Leader != c.Node {
 		return
 	}
+	ctx, cancel := context.WithTimeout(n.base.Context(), time.Second) // a frozen owner loop must not fail the scrape
+	defer cancel()
+	acknowledged, ok := n.loop.Acknowledged(ctx)
+	if !ok {
+		return
+	}
 	desc := base.Desc("follower_lag_blocks",
-		"Final blocks by which a follower is behind this node. Only the leader exports it.", "follower")
+		"Final blocks that a follower has not acknowledged. Only the leader exports it.", "follower")
 	for _, m := range c.Members {
-		if m.ID == c.Node || m.HeardMs < 0 {
-			continue
+		height, inThisTerm := acknowledged[core.NodeID(m.ID)]
+		if !inThisTerm {
+			height = m.Height // from its last status report
 		}
-		lag := m.Lag
-		if !health.Fresh(m) { // Lag dates from the last report, and the chain may have grown since
-			lag = max(c.Height, m.Height) - m.Height
+		if m.ID != c.Node && (inThisTerm || m.HeardMs >= 0) {
+			lag := max(c.Height, height) - height
+			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(lag), m.ID)
 		}
-		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(lag), m.ID)
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/baton-ha/baton/node/sim/simulated"
 )
 
 // samples returns the values of a gauge or counter of node i, keyed by the value of the metric's only label, if any.
@@ -50,10 +52,10 @@ func TestTransfersAreNotUnplannedElections(t *testing.T) {
 	})
 }
 
-// The leader reports the lag of a follower that is cut off.
+// The leader reports the lag of a follower whose disk is stalled, and of a follower that is cut off.
 func TestFollowerLag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, _, _ := observedCluster(t)
+		c, disks, _ := observedCluster(t)
 		lags := func(node2, node3 float64) {
 			t.Helper()
 			<-time.After(10 * time.Second) // of virtual time
@@ -62,10 +64,17 @@ func TestFollowerLag(t *testing.T) {
 				t.Errorf("the lags are %v, want %v and %v", got, node2, node3)
 			}
 		}
+		disks[1].SetFault(simulated.DiskFault{Hang: true})
+		c.pay(0, 4)
+		lags(4, 0)
+		disks[1].SetFault(simulated.DiskFault{})
 		lags(0, 0)
 		c.isolate(2, true)
 		c.pay(0, 3)
 		lags(0, 3)
+		c.lead(1)
+		c.lead(0)
+		lags(0, 3) // node3 has acknowledged nothing in the new term
 		if got := c.samples(1, "baton_follower_lag_blocks"); len(got) != 0 {
 			t.Errorf("a follower reports the lags %v", got)
 		}

@@ -35,16 +35,25 @@ func observedCluster(t *testing.T) (c *testCluster, disks [3]*simulated.Disk, lo
 }
 
 // The disks of both followers stall while a payment waits. The logs and the history name those disks, and do not blame
-// the leader.
+// the leader. The disks recover either as soon as the leader has stepped down, before the followers notice that, or
+// much later.
 func TestStalledFollowersAreNamed(t *testing.T) {
-	for _, stall := range []time.Duration{3 * time.Second} {
-		t.Run(stall.String(), func(t *testing.T) {
+	for _, delay := range []time.Duration{0, 2 * time.Second} {
+		t.Run(delay.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, disks, logs := observedCluster(t)
 				for _, disk := range disks[1:] {
 					disk.SetFault(simulated.DiskFault{Hang: true})
-					time.AfterFunc(stall, func() { disk.SetFault(simulated.DiskFault{}) })
 				}
+				go func() {
+					for c.nodes[0].uncommitted.Load() == 0 && t.Context().Err() == nil {
+						<-time.After(10 * time.Millisecond)
+					}
+					<-time.After(delay)
+					for _, disk := range disks[1:] {
+						disk.SetFault(simulated.DiskFault{})
+					}
+				}()
 				c.pay(0, 1)
 				<-time.After(5 * time.Second)
 

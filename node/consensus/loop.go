@@ -280,6 +280,20 @@ func (l *Loop) PeerUp(id string) {
 	})
 }
 
+// Acknowledged returns [replication.Chain.Acknowledged]. It returns false if ctx ends first or the node is stopping.
+func (l *Loop) Acknowledged(ctx context.Context) (map[core.NodeID]block.Height, bool) {
+	result := make(chan map[core.NodeID]block.Height, 1)
+	if !l.election.Post(func(core.Instant, *core.Core) { result <- l.chain.Acknowledged() }) {
+		return nil, false
+	}
+	select {
+	case heights := <-result:
+		return heights, true
+	case <-ctx.Done():
+		return nil, false
+	}
+}
+
 // ReadIndex returns the height that a linearizable read must include, as Raft's ReadIndex does. The leader first notes
 // that height, see [replication.Chain.ReadHeight]. Then a majority must answer a heartbeat that was sent afterwards.
 // That proves that no newer leader had been elected, and so none could have committed more (R20).

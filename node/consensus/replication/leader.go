@@ -272,6 +272,18 @@ func (c *Chain) ackedBy(id core.NodeID) (block.Height, bool) {
 	return 0, false
 }
 
+// Acknowledged returns the height that each follower has acknowledged to this leader. It omits the followers that have
+// acknowledged nothing in this term. It is for diagnostics.
+func (c *Chain) Acknowledged() map[core.NodeID]block.Height {
+	heights := map[core.NodeID]block.Height{}
+	for _, m := range c.status.Cfg.Members {
+		if h, ok := c.ackedBy(m.ID); ok && m.ID != c.opt.ID {
+			heights[m.ID] = h
+		}
+	}
+	return heights
+}
+
 // Unacknowledged returns the other voters that have not acknowledged a height to this leader. It is for diagnostics.
 func (c *Chain) Unacknowledged(h block.Height) (voters []core.NodeID) {
 	for _, id := range c.status.DurableCfg.Voters() {
