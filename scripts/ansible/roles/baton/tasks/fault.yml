@@ -3,11 +3,11 @@
 - name: Find the leader
   ansible.builtin.command: "{{ baton_program }} status --json"
   register: baton_before
-  until: (baton_before.stdout | default('{}', true) | from_json).leader | default('') | length > 0
+  until: baton_before is succeeded
   retries: 60
   delay: 1
   changed_when: false
-  failed_when: false # warnings do not matter here
+  failed_when: not (baton_before.stdout | default('{}', true) | from_json).leader | default('')
   run_once: true
 
 - name: Choose the machines
@@ -76,14 +76,14 @@
     baton_victim_ids: "{{ baton_victims | map('extract', baton_machines, 'id') | list }}"
   ansible.builtin.command: "{{ baton_program }} status --json"
   register: baton_during
-  until: >-
-    baton_view.leader | default('') | length > 0
-    and (baton_view.term > (baton_before.stdout | from_json).term or not baton_fault.leader | bool)
-    and (baton_fault.cut | int == 0 or baton_victim_ids is subset(baton_silent) and baton_view.leader not in baton_victim_ids)
+  until: baton_during is succeeded
   retries: 60
   delay: 1
   changed_when: false
-  failed_when: false
+  failed_when: >-
+    not baton_view.leader | default('')
+    or baton_fault.leader | bool and baton_view.term <= (baton_before.stdout | from_json).term
+    or baton_fault.cut | int > 0 and (baton_victim_ids is not subset(baton_silent) or baton_view.leader in baton_victim_ids)
   when: inventory_hostname == groups.baton | reject('in', baton_victims) | first
 
 - name: Remove the firewall rules # noqa: command-instead-of-module (the module fails if the unit has expired)
