@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -42,6 +43,7 @@ type chainReader struct {
 	chain   string
 	address crypto.Address // of the validator
 	nodes   []rpc
+	named   []rpc // the nodes of --rpc
 	dropped error // why some were taken out of nodes, or nil
 }
 
@@ -54,8 +56,9 @@ func newChainReader(c chainConfig, urls []string) (*chainReader, error) {
 		if err != nil {
 			return nil, fmt.Errorf("--rpc %w", err)
 		}
-		r.nodes = append(r.nodes, node)
+		r.named = append(r.named, node)
 	}
+	r.nodes = slices.Clone(r.named)
 	if len(c.rpcs) > 0 {
 		r.nodes = append(r.nodes, c.rpcs[0])
 	}
@@ -134,10 +137,14 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 
 // look returns the state of the node that is furthest, with the newest vote that any node has. A node that fails
 // while another one answers is not asked again.
+//
+// The config's first rpc may be a compromised node. So if the operator has named nodes, one of them must confirm the
+// height: a false low height would reopen signed heights, and a false high one would silence the validator for good.
 func (r *chainReader) look(ctx context.Context) (tip, error) {
 	var best tip
 	var vote signstate.HRS
 	var answered []rpc
+	var confirmed int64 // the greatest height that a named node shows
 	var errs []error
 	for _, node := range r.nodes {
 		t, err := r.tipOf(ctx, node)
@@ -149,13 +156,23 @@ func (r *chainReader) look(ctx context.Context) (tip, error) {
 			continue
 		}
 		answered = append(answered, node)
+		if slices.Contains(r.named, node) {
+			confirmed = max(confirmed, t.now.Height)
+		}
 		vote = signstate.Later(vote, t.vote)
 		if t.now.Compare(best.now) >= 0 {
 			best = t
 		}
 	}
-	if len(answered) == 0 {
+	switch {
+	case len(answered) == 0:
 		return tip{}, errors.Join(errNoRPC, errors.Join(errs...))
+	case len(r.named) == 0:
+	case confirmed == 0:
+		return tip{}, fmt.Errorf("no node of --rpc confirms the chain's height: %w", errors.Join(errs...))
+	case best.now.Height-confirmed > maxLag:
+		return tip{}, fmt.Errorf("%v claims height %d, but the nodes of --rpc are at %d. Either they are behind, or "+
+			"that node is compromised and must be removed from the config's rpc", best.node, best.now.Height, confirmed)
 	}
 	r.nodes = answered
 	r.dropped = errors.Join(append(errs, r.dropped)...)
@@ -201,6 +218,9 @@ func (r *chainReader) tipOf(ctx context.Context, node rpc) (tip, error) {
 		round, badRound := strconv.ParseInt(m[3], 10, 32)
 		if err := errors.Join(badHeight, badRound); err != nil {
 			return tip{}, fmt.Errorf("/consensus_state of %v: %w", node, err)
+		}
+		if height > t.now.Height {
+			return tip{}, fmt.Errorf("%v is at height %d, but claims a vote at %d", node, t.now.Height, height)
 		}
 		vote := signstate.HRS{Height: height, Round: int32(round), Step: signstate.Prevote}
 		if m[4] == "Precommit" {

@@ -203,7 +203,8 @@ func forgetCommand() *cobra.Command {
 			}
 			signed := signstate.Later(chain.LastSigned(), chain.Foreign)
 			if signed == (signstate.HRS{}) {
-				return report(cmd, "%s is forgotten; this cluster had signed nothing on it", id)
+				return report(cmd, "%s is forgotten; this cluster had signed nothing since it imported %v", id,
+					chain.Newest())
 			}
 			return report(cmd, "%s is forgotten; the last signed height/round/step was %v\nwarning: someone may hold "+
 				"those votes. Signing at or below height %d under this chain id again can get the validator slashed",

@@ -95,14 +95,19 @@ func TestImportAsksTheChain(t *testing.T) {
 		c.round = 1
 		c.age = time.Hour
 	}
-	dead := "--rpc=http://127.0.0.1:1"
+	other := &fakeChain{id: chain, address: key.PubKey().Address().String(), height: 100, voted: 95}
+	halt(other)
+	server := httptest.NewServer(other)
+	t.Cleanup(server.Close)
+	dead, live := "--rpc=http://127.0.0.1:1", "--rpc="+server.URL
 	for name, x := range map[string]struct {
 		change func(*fakeChain)
 		height int64
 		flags  []string
 		want   string
 	}{
-		"an old file":   {func(*fakeChain) {}, 94, []string{"--force", dead}, "the chain has a vote at 95/0/3"},
+		"an old file":   {func(*fakeChain) {}, 94, []string{"--force"}, "the chain has a vote at 95/0/3"},
+		"a dead --rpc":  {func(*fakeChain) {}, 95, []string{"--force", dead}, "no node of --rpc confirms"},
 		"a typo":        {func(*fakeChain) {}, 950, []string{"--force"}, "ahead of the chain"},
 		"another chain": {func(c *fakeChain) { c.id = "x" }, 95, []string{"--force"}, `has the chain "x"`},
 		"a running one": {func(c *fakeChain) { c.voted = math.MaxInt64 }, 95, nil, "another signer still signs"},
@@ -111,7 +116,7 @@ func TestImportAsksTheChain(t *testing.T) {
 		"old blocks":    {func(c *fakeChain) { c.age = time.Hour }, 95, []string{"--wait=2s"}, "too few new blocks"},
 		"halted":        {halt, 100, []string{"--wait=1ms", "--halted"}, "the chain has a vote at 101/1/2"},
 		"halted, a node is down": {
-			halt, 102, []string{"--wait=1ms", "--halted", "--force", dead}, "may have the only copy of a vote",
+			halt, 102, []string{"--wait=1ms", "--halted", "--force", dead, live}, "may have the only copy of a vote",
 		},
 		"halted, and it votes": {func(c *fakeChain) {
 			halt(c)
@@ -176,6 +181,18 @@ func TestCommandsIgnoreStrangers(t *testing.T) {
 	h.prints("warning: the chain was exported before", "export", "--out", out)
 	c.set(func() { c.catchingUp = true })
 	h.fails("no RPC shows the chain", "import", "--from-chain")
+}
+
+// The first rpc is a compromised node. With --rpc of an honest node, it can neither lower nor raise the import.
+func TestImportBesideACompromisedRPC(t *testing.T) {
+	t.Parallel()
+	h, first := hostWithChain(t, ed25519.GenPrivKey())
+	honest := httptest.NewServer(&fakeChain{id: chain, address: first.address, height: 7000, voted: 95})
+	t.Cleanup(honest.Close)
+	first.set(func() { first.height = 50_000_000 })
+	h.fails("claims height 5000000", "import", "--from-chain", "--rpc", honest.URL)
+	first.set(func() { first.height = 100 })
+	h.prints("above height/round/step 70", "import", "--from-chain", "--rpc", honest.URL)
 }
 
 func TestTypoIsLowered(t *testing.T) {

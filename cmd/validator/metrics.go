@@ -45,8 +45,8 @@ func newMetrics() *metrics {
 		registry: prometheus.NewRegistry(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "baton_validator_requests_total",
-			Help: "Requests of this machine's nodes: signed; refused, for the reason; missed, because less than a " +
-				"majority answered.",
+			Help: "Requests of this machine's nodes: signed; refused, for the reason; missed, because the cluster " +
+				"had no quorum.",
 		}, []string{"chain", "result", "reason"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "baton_validator_decision_seconds", Help: "Time from a request until its signature is decided.",

@@ -160,8 +160,8 @@ func (i Import) check(have Chain, elsewhere bool) error {
 	case i.File == nil:
 		return nil
 	case i.File.Height-s.Height > maxLead:
-		return fmt.Errorf("%w: it has height %d, and the chain is at %d. Check the file", ErrAhead, i.File.Height,
-			s.Height)
+		return fmt.Errorf("%w: it has height %d, and the chain is at %d. Check the file. %s", ErrAhead,
+			i.File.Height, s.Height, AheadAdvice)
 	case i.File.Compare(s.Signature) < 0:
 		return fmt.Errorf("%w: it has %v, and the chain has a vote at %v. Copy the file after its signer has "+
 			"stopped. If it is lost, run `baton-validator import --from-chain`", ErrOldFile, *i.File, s.Signature)

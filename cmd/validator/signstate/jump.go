@@ -22,8 +22,8 @@ const (
 	// maxRate is how many more heights the node of one machine may advance for each second since the anchor was set.
 	// It must exceed the chain's block rate, so that a single surviving node can keep signing.
 	maxRate = 5
-	// freshSeconds is how long after the anchor's last move nodes far below the newest entry may still move it. After a
-	// longer gap, such nodes are catching up from an outage and say nothing about the height of the chain.
+	// freshSeconds is the longest ordinary gap between two moves of the anchor. After a longer gap, nodes may be
+	// catching up from an outage, so their requests say less about the height of the chain.
 	freshSeconds = 60
 	// Moving the anchor costs a write to the register, so it moves only after anchorSeconds or anchorHeights.
 	anchorSeconds, anchorHeights = 5, maxStep / 2
@@ -88,7 +88,9 @@ func (c *Chain) movesAnchor(by Machine, height, now int64) bool {
 	case lag > maxStep/2 && (by == c.anchor.by || age > freshSeconds):
 		return false
 	}
-	return age >= anchorSeconds || height-c.anchor.height >= anchorHeights
+	// After an outage, a returning node first repeats its last vote. That must not use up the allowance for the outage,
+	// which another node needs to reach the tip.
+	return age >= anchorSeconds && age <= freshSeconds || height-c.anchor.height >= anchorHeights
 }
 
 // witness applies a WitnessRequest.

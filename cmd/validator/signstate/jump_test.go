@@ -138,6 +138,7 @@ func TestSurvivingNodeKeepsSigning(t *testing.T) {
 }
 
 // After a week without votes, a single node signs again, whether it jumps to the tip or votes at every height.
+// Meanwhile a second machine repeats its last vote, as CometBFT does at startup.
 func TestSurvivingNodeAfterOutage(t *testing.T) {
 	const week = 7 * 24 * time.Hour
 	const tip = int64(week / blockTime)
@@ -145,6 +146,7 @@ func TestSurvivingNodeAfterOutage(t *testing.T) {
 		r := importedAt(t, rules{}, 0)
 		err := r.vote("a", 1, 0)
 		r.now += week
+		err = errors.Join(err, r.vote("b", 1, 0))
 		for height := first; height <= tip && err == nil; height++ {
 			err = r.vote("a", height, 0)
 		}

@@ -92,7 +92,10 @@ func TestNoise(t *testing.T) {
 	l.startNode(t, listen)
 	l.makesBlocks(t)
 	l.connectTo(t, address("--libp2p"))
-	until(t, "the node is connected", func() bool { return l.status().Chains[0].Connected })
+	until(t, "the node is connected", func() bool {
+		chains := l.status().Chains // empty while the signer does not respond
+		return len(chains) > 0 && chains[0].Connected
+	})
 }
 
 // TestUnixSocket runs node and signer as two users, with the settings that the guide gives their units.
