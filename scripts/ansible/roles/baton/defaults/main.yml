@@ -30,6 +30,9 @@ baton_issue_certificates: true
 # How long to wait until a node may stop, or until it is a healthy voter.
 baton_wait: 5m
 
+# Without keepalives, a run hangs when a machine loses power while Ansible has an SSH connection to it.
+ansible_ssh_extra_args: -o ServerAliveInterval=10 -o ServerAliveCountMax=3
+
 # These apply only when the chain is created.
 baton_base_port: 7000
 baton_initial_balance: 1000000 # of the account me.json in baton_secrets_dir; 0 creates no account
