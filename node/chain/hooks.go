@@ -44,6 +44,10 @@ func checkMethods(app App) error {
 		pointer = reflect.PointerTo(passed)
 	}
 	var problems []error
+	if handlersOf(app) == nil && containsHooks(reflect.ValueOf(app), maxWrappers) {
+		problems = append(problems, errors.New("an OnAdmit or OnMigrate is never called, because the application does "+
+			"not embed its Handlers: embed them, or the concrete type that embeds them, instead of a chain.App"))
+	}
 	if _, ok := pointer.MethodByName("Admit"); ok {
 		problems = append(problems, errors.New(
 			"the method Admit is never called: make it a function, and add chain.OnAdmit(admit) to the Handlers"))
@@ -60,6 +64,34 @@ func checkMethods(app App) error {
 		}
 	}
 	return errors.Join(problems...)
+}
+
+// maxWrappers bounds the depth of containsHooks, because an App may point to itself.
+const maxWrappers = 16
+
+// containsHooks reports whether v contains Handlers with [OnAdmit] or [OnMigrate]. It follows embedded fields and
+// wrapped Apps. A wrapper that only forwards the methods of [App] executes the messages, but hides these hooks.
+func containsHooks(v reflect.Value, depth int) bool {
+	handlers := reflect.TypeFor[Handlers]()
+	switch {
+	case depth == 0 || !v.IsValid():
+	case v.Type() == handlers:
+		for _, h := range v.Seq2() {
+			if !h.FieldByName("admit").IsNil() || !h.FieldByName("migrate").IsNil() {
+				return true
+			}
+		}
+	case v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface:
+		return containsHooks(v.Elem(), depth-1)
+	case v.Kind() == reflect.Struct:
+		for f, field := range v.Fields() {
+			follow := f.Anonymous || f.Type == handlers || f.Type.Implements(reflect.TypeFor[App]())
+			if follow && containsHooks(field, depth-1) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // optionalMethods looks up the methods of the optional interfaces of an App, including node.Worker and the command

@@ -54,6 +54,34 @@ func (*pointerEventTypes) EventTypes() []EventType     { return nil }
 func (*pointerWork) Work()                             {}
 func (*pointerCommands) Commands()                     {}
 
+// wrapper forwards only the methods of App, so it hides the Handlers of the App inside.
+type wrapper struct{ App }
+
+// delegating keeps its Handlers in a named field.
+type delegating struct {
+	Ledger
+	inner Handlers
+}
+
+func TestHiddenHookIsRejected(t *testing.T) {
+	admit, migrate := OnAdmit(AdmitDefault), OnMigrate("0", func(*Context) error { return nil })
+	for name, app := range map[string]App{
+		"OnAdmit":      wrapper{newHooked("1", admit)},
+		"OnMigrate":    wrapper{newHooked("1", migrate)},
+		"two wrappers": &wrapper{wrapper{new(newHooked("1", admit))}},
+		"renamed":      Renamed(wrapper{newHooked("1", admit)}, []string{"2"})[0],
+		"named field":  delegating{inner: Handlers{admit}},
+	} {
+		_, err := New(testGenesis(nil), app)
+		if !errors.Is(err, ErrBadApp) || !strings.Contains(err.Error(), "does not embed its Handlers") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+	if _, err := New(testGenesis(nil), wrapper{newHooked("1")}); err != nil {
+		t.Errorf("a wrapper that hides no hook: %v", err)
+	}
+}
+
 func TestLostHookIsRejected(t *testing.T) {
 	h := newHooked("1")
 	admit, migrate := OnAdmit(AdmitDefault), OnMigrate("0", func(*Context) error { return nil })
