@@ -3,6 +3,7 @@ package chain
 import (
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // OnAdmit returns a [Handler] that calls admit for each client transaction before its messages run. That includes
@@ -91,13 +92,20 @@ func admitOf(app App) func(*Context, TxInfo) error {
 	return nil
 }
 
+// registersAdmit reports whether an App uses [OnAdmit]. The fee of an embedded [Ledger] does not replace such a check.
+func registersAdmit(app App) bool {
+	return slices.ContainsFunc(handlersOf(app), func(h Handler) bool { return h.admit != nil })
+}
+
 // UpgradeWarnings returns what an operator should know before the chain switches from a state to a version. The only
 // such change is a dropped admission check, which a rehearsal cannot reveal, because it replays accepted transactions.
 func (e *Executor) UpgradeWarnings(s *State, version string) []string {
 	running, next := e.codeFor(s.ChainVersion()), e.codeFor(version)
 	switch {
-	case running != nil && running.admit == nil, next != nil && next.admit != nil:
+	case running != nil && running.admit == nil, next != nil && registersAdmit(next.app):
 		return nil
+	case next != nil && next.admit != nil && (running == nil || !registersAdmit(running.app)):
+		return nil // the next version charges the Ledger's fee
 	case running == nil || next == nil:
 		return []string{fmt.Sprintf("cannot check whether version %s drops the admission check (chain.OnAdmit) of %s: "+
 			"run `upgrade rehearse` on a node whose program contains both versions", version, s.ChainVersion())}

@@ -163,8 +163,20 @@ func TestHooksDoNotHideOpaqueMessages(t *testing.T) {
 	}
 }
 
+// hookedLedger extends the Ledger, so it charges the Ledger's fee unless it registers OnAdmit.
+type hookedLedger struct {
+	Ledger
+	hookList
+}
+
+// hookList embeds Handlers one level deeper than the Ledger, whose methods therefore take precedence.
+type hookList struct{ Handlers }
+
 func TestUpgradeWarnings(t *testing.T) {
 	admit := OnAdmit(AdmitDefault)
+	ledger := func(version string, hooks ...Handler) App {
+		return Renamed(hookedLedger{hookList: hookList{hooks}}, []string{version})[0]
+	}
 	_, s := newChain(t, upgradeGenesis(nil), newHooked("a"))
 	for name, test := range map[string]struct {
 		apps []App
@@ -174,6 +186,8 @@ func TestUpgradeWarnings(t *testing.T) {
 		"added":           {[]App{newHooked("a"), newHooked("b", admit)}, "[]"},
 		"never had":       {[]App{newHooked("a"), newHooked("b")}, "[]"},
 		"dropped":         {[]App{newHooked("a", admit), newHooked("b")}, "[version b drops"},
+		"fee kept":        {[]App{ledger("a"), ledger("b")}, "[]"},
+		"only fee left":   {[]App{ledger("a", admit), ledger("b")}, "[version b drops"},
 		"only old":        {[]App{newHooked("a", admit)}, "[cannot check"},
 		"only new":        {[]App{newHooked("b")}, "[cannot check"},
 		"only new, admit": {[]App{newHooked("b", admit)}, "[]"},
