@@ -109,15 +109,26 @@ const (
 // CheckState returns an error unless a version can use the App's part of a state. The error matches [ErrMapChanged] if
 // the version cannot read an entry of a map, could not read it after storing it again, or does not find it in an index.
 // It matches [ErrBadSchedule] if the version cannot decode a waiting message. CheckState also converts every entry that
-// a [MovedMap] has yet to move, and returns the error that would stall the migration. Other errors are [ErrNoCode], a
-// panic of the App, and those of ctx and of the node store. Its time grows with the number of entries, but its memory
-// use does not.
+// a [MovedMap] has yet to move after the version's [OnMigrate], and returns the error that would stall the migration.
+// Other errors are [ErrNoCode], a failure of OnMigrate, a panic of the App, and those of ctx and of the node store. Its
+// time grows with the number of entries, but its memory use does not.
 func (e *Executor) CheckState(ctx context.Context, s *State, version string) error {
-	return e.checkState(ctx, s, version, math.MaxInt)
+	err := e.checkState(ctx, s, version, math.MaxInt)
+	if err != nil {
+		return err
+	}
+	code := e.codeFor(version)
+	if len(code.migrations) > 0 && code.migrateFrom[s.ChainVersion()] != nil {
+		// OnMigrate runs before the first step, and may repair or delete an entry that cannot be converted.
+		if s, err = e.switched(ctx, s, version); err != nil {
+			return err
+		}
+	}
+	return code.checkMoves(ctx, s, math.MaxInt)
 }
 
-// checkState is CheckState for about a number of bytes from each end of each map, and of the waiting messages (PROTOCOL
-// U13).
+// checkState is CheckState without the conversions, for about a number of bytes from each end of each map, and of the
+// waiting messages (PROTOCOL U13).
 func (e *Executor) checkState(ctx context.Context, s *State, version string, size int) error {
 	code, running := e.codeFor(version), e.codeFor(s.AppVersion())
 	if code == nil {
@@ -153,15 +164,22 @@ func (c *appCode) checkMaps(r Reader, size int) error {
 			return err
 		}
 	}
-	for _, m := range c.maps {
-		if m.replaced {
-			continue // the Map that takes it over checks this migration, too
-		}
-		if err := m.checkMove(r, c.app.Name(), size); err != nil {
-			return err
-		}
-	}
 	return nil
+}
+
+// checkMoves converts about size bytes of entries from each end of every map that a [MovedMap] takes over.
+func (c *appCode) checkMoves(ctx context.Context, s *State, size int) error {
+	return s.view(c.app.Name()).read(ctx, math.MaxInt, func(r Reader) error {
+		for _, m := range c.maps {
+			if m.replaced {
+				continue // the Map that takes it over checks this migration, too
+			}
+			if err := m.checkMove(r, c.app.Name(), size); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
 // CheckListed returns an error that matches [ErrMapChanged] if a state has entries of a map that a version does not

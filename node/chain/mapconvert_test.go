@@ -61,6 +61,47 @@ func TestCheckStateConvertsEveryEntry(t *testing.T) {
 	}
 }
 
+// OnMigrate runs before the first step, so it can delete an entry that would stall the migration.
+func TestConversionIsCheckedAfterOnMigrate(t *testing.T) {
+	const locks, oversized = 300, 299 // in the trial's sample, but not in its first step
+	old := NewMap[uint64, lock]("locks")
+	moved := MovedMap("locks-2", old, func(n uint64, _ lock) (uint64, string) {
+		if n == oversized {
+			return n, strings.Repeat("x", 2<<20)
+		}
+		return n, ""
+	}, nil)
+	fills := On("fill", func(ctx *Context, f fill) (err error) {
+		for n := f.From; n < f.To && err == nil; n++ {
+			err = old.Set(ctx, n, lock{})
+		}
+		return err
+	})
+	deletes := func(n uint64) Handler {
+		return OnMigrate("a", func(ctx *Context) error { return moved.Delete(ctx, n) })
+	}
+	l := newTimeline(t, newDiary("a", Uses(old), fills), newDiary("repairs", Uses(moved), deletes(oversized)),
+		newDiary("stalls", Uses(moved), deletes(0)))
+	l.send(fill{0, locks})
+	for version, want := range map[string]error{"repairs": nil, "stalls": ErrEntrySize} {
+		if err := l.leader.CheckState(t.Context(), l.state, version); !errors.Is(err, want) {
+			t.Errorf("CheckState of %s: got %v, want %v", version, err, want)
+		}
+		if _, err := l.leader.TryMigrate(t.Context(), l.state, version); !errors.Is(err, want) {
+			t.Errorf("TryMigrate of %s: got %v, want %v", version, err, want)
+		}
+	}
+	if fault := l.upgrade("repairs"); fault != nil {
+		t.Fatal(fault)
+	}
+	for l.state.Migration() != nil && l.state.Migration().Problem == "" {
+		l.after(StepPause)
+	}
+	if p := l.state.Migration(); p != nil {
+		t.Errorf("the migration has stalled: %s", p.Problem)
+	}
+}
+
 func TestCheckStateKeepsNoConvertedEntries(t *testing.T) {
 	const locks, valueBytes = 500, 64 << 10
 	var heap []int64 // at the first and at the last entry
