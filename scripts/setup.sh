@@ -5,6 +5,7 @@
 # fail with CI=true. It does not change installed programs.
 set -euo pipefail
 missing=()
+quint=false
 
 # need PROGRAM [PACKAGE]
 need() { command -v "$1" >/dev/null || missing+=("${2:-$1}"); }
@@ -36,6 +37,11 @@ for group; do
 		need node nodejs
 		need npm
 		;;
+	proof)
+		need node nodejs
+		for program in npm z3 cvc5; do need $program; done
+		quint=true
+		;;
 	*)
 		echo "setup: there is no group $group" >&2
 		exit 1
@@ -43,11 +49,18 @@ for group; do
 	esac
 done
 
-if ((${#missing[@]} == 0)); then
-	exit 0
-elif [[ $(id -u) == 0 ]] && command -v apt-get >/dev/null; then
+if ((${#missing[@]} > 0)) && [[ $(id -u) == 0 ]] && command -v apt-get >/dev/null; then
 	apt-get update -qq
 	DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}"
-else
+elif ((${#missing[@]} > 0)); then
 	echo "setup: some tests need these packages: ${missing[*]}" >&2
+fi
+
+# Quint is installed inside the repository, which needs no root. A copy of the lock file records what is installed.
+if $quint && command -v npm >/dev/null; then
+	cd "$(dirname "$0")/proof"
+	if ! cmp -s package-lock.json node_modules/.installed; then
+		npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
+		cp package-lock.json node_modules/.installed
+	fi
 fi
