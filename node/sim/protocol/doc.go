@@ -33,6 +33,8 @@
 // A violation begins with the number of its invariant: "I8: ...". Panics of a core's own assertions and alarms that
 // name an invariant are violations too.
 //
+// A run can also be written to a [Recording], which `make prove` replays against the specification in scripts/proof.
+//
 // # Schedules
 //
 // The schedules of PROTOCOL.md that concern the chain are text files in testdata/schedules, in the language of package

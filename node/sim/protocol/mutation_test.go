@@ -4,6 +4,7 @@ package protocol
 
 import (
 	"os"
+	"path"
 	"regexp"
 	"strings"
 	"testing"
@@ -36,6 +37,19 @@ func TestSchedules_Mutation(t *testing.T) {
 	schedule.TestMutants(t, func(t *testing.T) schedule.Mutant {
 		t.Helper()
 		return &chains{options: traced(t, Options{})}
+	})
+}
+
+// TestRecordMutants writes a recording of each selected schedule with its rules disabled. It runs only with -record.
+func TestRecordMutants(t *testing.T) {
+	if *flagRecord == "" {
+		return
+	}
+	schedule.TestMutants(t, func(t *testing.T) schedule.Mutant {
+		t.Helper()
+		recording := NewRecording()
+		t.Cleanup(func() { writeRecording(t, path.Base(t.Name()), recording) })
+		return &chains{options: Options{Recording: recording}}
 	})
 }
 
