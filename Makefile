@@ -71,7 +71,7 @@ ROUNDS ?= 3
 flake: gotest ## find tests that fail by chance: PKG in random order beside busy loops (ROUNDS, SEED, TESTFLAGS)
 	@ROUNDS='$(ROUNDS)' SEED='$(SEED)' scripts/flake.sh $(GOTEST) -short $(TESTFLAGS) $(PKG)
 
-PART ?= records guides ansible deb s3 evm validator browser systems chaos fuzz long-race
+PART ?= records guides ansible deb s3 evm validator browser systems chaos fuzz replay long-race
 test-release: ## all tests that .ci/run leaves out, as root; PART=guides runs one part (.github/CONTRIBUTING.md)
 	@scripts/parts.sh $(addprefix part-,$(PART))
 
@@ -114,6 +114,18 @@ sim-test: gotest ## the fixed seeds of all simulators, all states of three nodes
 	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -thief -seeds 1-20
 	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -dated -seeds 1-20
 
+# RECORD runs the real cores in the simulator, and writes their steps to files for scripts/proof/replay.js.
+PROOF  := $(CURDIR)/bin/_proof
+RECORD  = $(GO) test -vet=off -count=1 ./node/sim/protocol
+prove: mutants ## the proof of the protocol's specification, and a replay of real runs against it (scripts/proof)
+	@scripts/setup.sh proof
+	@rm -rf '$(PROOF)'
+	node scripts/proof/translate.test.js
+	node scripts/proof/prove.js '$(PROOF)/claims'
+	$(RECORD) -run '^TestRecordSeeds$$' -seeds 1-100 -record '$(PROOF)/seeds'
+	$(RECORD) $(MUTANTS) -run '^TestRecordMutants$$/^02_reconfigured_twice' -record '$(PROOF)/mutants'
+	node scripts/proof/replay.js --shortest 10 --mutant '$(PROOF)/mutants/02_reconfigured_twice.json' '$(PROOF)/seeds'
+
 MODULES = $(filter-out scripts/lint/,$(dir $(wildcard cmd/*/go.mod scripts/*/go.mod node/modules/*/*/go.mod)))
 vet: ## go vet of all other modules
 	for module in $(MODULES); do $(GO) -C $$module vet ./...; done
@@ -143,9 +155,6 @@ sim-long: ## record runs of all simulators, from a clean commit; a changed core 
 
 explore: ## all states of three nodes of the election, within bounds (TESTFLAGS=-deep takes hours and gigabytes)
 	$(GO) test -timeout 0 -count=1 -run '^TestExplore$$' -v ./raftify/raftifytest/explore $(TESTFLAGS)
-
-model: ## all states of an abstract model of the protocol, within bounds, and a schedule for each missing condition
-	$(GO) test -timeout 0 -count=1 -v ./scripts/model -deep
 
 FUZZTIME ?= 30s
 fuzz: ## each fuzz target (FUZZTIME=30s)
@@ -201,7 +210,7 @@ mutants: ## bin/_mutants: copies of the product's files with the switches for mu
 	$(GO) run ./scripts/mutants bin/_mutants
 
 clean: ## remove what these targets made
-	rm -rf bin dist chaos-report page-shots scripts/page-test/node_modules node/client/typescript/{node_modules,dist}
+	rm -rf bin dist chaos-report page-shots scripts/{page-test,proof}/node_modules node/client/typescript/{node_modules,dist}
 	$(GO) clean -testcache
 
 # The parts of .ci/run that have no target above.
@@ -267,6 +276,13 @@ part-chaos: gotest
 # A fixed number of inputs, so that a slow machine tries as many as a fast one.
 part-fuzz:
 	scripts/fuzz.sh 1000x
+
+# About a fifth of the seeds restore a stale copy, and are not recorded.
+part-replay:
+	@scripts/setup.sh proof
+	@rm -rf '$(PROOF)/release'
+	$(RECORD) -run '^TestRecordSeeds$$' -seeds 1-300 -record '$(PROOF)/release'
+	node scripts/proof/replay.js --first 200 '$(PROOF)/release'
 
 # With the race detector these tests keep the cores busy. More packages at once would starve the real clusters.
 part-long-race: gotest

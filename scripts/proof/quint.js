@@ -1,5 +1,5 @@
 // Runs Quint's parser, type checker and TypeScript evaluator in this process. The `quint` command would type-check the
-// specification again for every run, and needs minutes for a recording of a thousand steps. This is the only file that
+// specification again for every run, and is too slow for recordings of a thousand steps. This is the only file that
 // calls Quint's internal modules, which is why package.json pins an exact version.
 'use strict'
 const path = require('node:path')
