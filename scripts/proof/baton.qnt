@@ -165,7 +165,7 @@ module baton {
     all {
       n.wins(q),
       s.stored.contains(best),
-      best.pos.synced < me.term,
+      best.pos.synced <= me.term,
       rule(R6Best, s.votes.forall(v => v.isFor(n) and q.contains(v.sender) implies not(best.pos.behind(v.pos)))),
       s' = { ...withNode(n, { ...me, role: Leader }),
         leaders: s.leaders.union(Set({ term: me.term, node: n })),

@@ -65,7 +65,7 @@ module schedules {
   run beforeR5b(disabled: Rule): bool = aLeads(disabled).then(campaign("c", 1))
   run withR5bTest = beforeR5b(NoRule).then("b".voteFor("c").fail())
   run withoutR5bTest = beforeR5b(R5b).then("b".voteFor("c"))
-    .then(takeOver("c", BC, GENESIS))
+    .then(takeOver("c", BC, prefix(1, 0))) // b reports the chain of a, which is synced to the same term
     .expect(not(oneLeader))
 
   // ---- R6Best: the winner selects the greatest position, not the longest chain.
