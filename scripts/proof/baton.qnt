@@ -81,12 +81,18 @@ module baton {
   def chain(term: int): List[int] = s.leadership.get(term).chain
   /// The height of the term's takeover block.
   def take(term: int): int = s.leadership.get(term).best.height
+  def neighbours(a: Version, b: Version): bool = neighbouring(s.voters.get(a), s.voters.get(b))
   /// The node is a leader that has labelled its configuration with its term (R6).
   def leads(n: Node): bool = at(n).role == Leader and at(n).cfg.cterm == at(n).term
 
   /// The vote is for node n in n's current term. A real vote does not name the candidate's configuration, so a
   /// candidate never looks at `v.request.cfg`.
   def isFor(v: Vote, n: Node): bool = v.request.sender == n and v.request.term == at(n).term
+  /// Node n has used its vote of the request's term. The code remembers only the candidate's id, so it confirms the
+  /// vote to a new data directory that has replaced the candidate's. A replacement removes one voter and adds another,
+  /// so we cover it by ignoring votes for candidates whose voters differ by more than one.
+  def hasVoted(n: Node, request: Request): bool = s.votes.exists(v =>
+    v.sender == n and v.request.term == request.term and neighbours(v.request.cfg, request.cfg))
   /// Candidate n has the votes of q, a majority of its configuration.
   def wins(n: Node, q: Set[Node]): bool = and {
     at(n).role == Candidate,
@@ -147,7 +153,7 @@ module baton {
     s.requests.contains(request),
     request.term >= at(n).term,
     rule(R5a, not(request.cfg.older(at(n).cfg))),
-    rule(R5b, not(s.votes.exists(v => v.sender == n and v.request.term == request.term))),
+    rule(R5b, not(n.hasVoted(request))),
     s' = { ...withNode(n, at(n).raiseTerm(request.term)),
       votes: s.votes.union(Set({ sender: n, request: request, pos: at(n).pos })) },
   }

@@ -23,7 +23,6 @@ module proof {
 
   def allSets(p: Set[Node] => bool): bool = NODES.powerset().forall(p)
   def known(c: Version): bool = s.voters.keys().contains(c)
-  def neighbours(a: Version, b: Version): bool = neighbouring(s.voters.get(a), s.voters.get(b))
   /// The configuration in which the leader of the term was elected.
   def base(term: int): Version = s.leadership.get(term).request.cfg
   /// The first configuration of the term: its base with the new label.
@@ -73,9 +72,10 @@ module proof {
   /// Every vote was requested, and the voter's term never falls below it.
   val factVotes = s.votes.forall(v => s.requests.contains(v.request) and v.request.term <= at(v.sender).term)
 
-  /// A node votes at most once per term.
+  /// A node votes at most once per term among candidates with neighbouring configurations.
   val factOneVote = s.votes.forall(v => s.votes.forall(w =>
-    v.sender == w.sender and v.request.term == w.request.term implies v == w))
+    v.sender == w.sender and v.request.term == w.request.term and neighbours(v.request.cfg, w.request.cfg)
+      implies v == w))
 
   /// A node never falls behind a position that it has acknowledged.
   val factAcks = s.acks.forall(a => not(at(a.sender).pos.behind(a.pos)))

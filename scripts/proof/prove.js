@@ -77,6 +77,9 @@ if (!directory) throw new Error('usage: node prove.js DIR')
 const program = Program.load('proof', 'schedules')
 const proof = new Proof(program)
 proveClaims(proof, directory)
+for (const { name } of program.declarations('schedules')) {
+  if (/^(?!with).*Test$/.test(name)) runSchedule(program, name) // checkRule runs the others
+}
 for (const { fieldName: rule } of program.declaration('baton', 'Rule').type.fields.fields) {
   if (rule !== 'NoRule') checkRule(program, proof, rule)
 }

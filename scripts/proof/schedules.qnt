@@ -68,6 +68,14 @@ module schedules {
     .then(takeOver("c", BC, prefix(1, 0))) // b reports the chain of a, which is synced to the same term
     .expect(not(oneLeader))
 
+  /// The code identifies a candidate by its id. Node c loses its disk during its campaign and is replaced by d, which
+  /// has the same id. So b confirms its vote to d, and the specification must allow that.
+  run replacedCandidateTest = init("a", Set("a", "c"), NoRule).then(win("a", "c", 1, GENESIS))
+    .then(store("c")).then(follow("c", "a")).then(ask("c", "b", 2))
+    .then(reconfigure("a", Set("a"), Set("a", "c"))).then(ackHeartbeat("a"))
+    .then(reconfigure("a", Set("a", "d"), Set("a"))).then(follow("d", "a"))
+    .then(ask("d", "b", 2))
+
   // ---- R6Best: the winner selects the greatest position, not the longest chain.
 
   /// Node a has two uncommitted blocks of term 1. Node b has one committed block of term 2, and votes for a.
