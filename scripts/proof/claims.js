@@ -47,6 +47,8 @@ class Proof {
     const named = prefix => proof.filter(d => d.name?.startsWith(prefix))
     this.variable = variables[0]
     this.init = program.declaration('baton', 'init')
+    const rule = this.init.expr.params?.find(p => p.name === 'disabled')
+    if (rule && rule.typeAnnotation?.name !== 'Rule') unsupported('a parameter `disabled` of init that is not a Rule')
     this.actions = spec.filter(d => d.qualifier === 'action' && d !== this.init)
     this.setLemmas = named('setLemma')
     this.facts = named('fact')

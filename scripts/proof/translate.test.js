@@ -122,15 +122,17 @@ test('a solver error is not an answer', () => {
   assert.throws(() => solve('z3', '(assert false) (assert undeclared) (check-sat)'), /z3 failed/)
 })
 
+const INIT = "action init(disabled: Rule): bool = s' = { x1: 0, x2: 0, terms: Map(0 -> 0), disabled: disabled }"
+
 /** Returns the names of the claims that are not proved for a small specification with a counter. */
-function unproved({ spec = '', proof = '', hints = '', safe = 's.x1 >= 0', lastLemma = 'safe' }) {
+function unproved({ init = INIT, spec = '', proof = '', hints = '', safe = 's.x1 >= 0', lastLemma = 'safe' }) {
   const program = new Program(`
     module baton {
       type Node = str
       type Rule = NoRule | Other
       const NODES: Set[Node]
       var s: { x1: int, x2: int, terms: int -> int, disabled: Rule }
-      action init(disabled: Rule): bool = s' = { x1: 0, x2: 0, terms: Map(0 -> 0), disabled: disabled }
+      ${init}
       action add(n: int): bool = all { n > 0 or s.disabled == Other, s' = { ...s, x1: s.x1 + n } }
       ${spec}
       val safe = ${safe}
@@ -188,6 +190,8 @@ test('unsupported specifications and circular proofs are rejected', () => {
     [{ spec: "action a(n: str): bool = s' = s" }, /type str/],
     [{ spec: "action a(n: Set[Set[int]]): bool = s' = s" }, /composite value/],
     [{ spec: "action a = s' = { ...s, disabled: Other }" }, /changes the disabled rule/],
+    [{ init: "action init(disabled: int): bool = s' = { x1: disabled, x2: 0, terms: Map(0 -> 0), disabled: NoRule }" },
+      /not a Rule/],
     [{ spec: 'var t: int' }, /2 state variables/],
     [{ spec: 'assume nothing = false' }, /assume in the specification/],
     [{ proof: "action a = s' = s" }, /action in the proof/],
