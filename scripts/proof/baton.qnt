@@ -2,7 +2,7 @@
 /// refer to that document. README.md explains the model and lists what it leaves out.
 ///
 /// A behaviour begins with `init` and continues with any other action, with any arguments that satisfy the action's
-/// conditions. Arguments of type `Node` are members of `NODES`.
+/// conditions. Every `Node` in an argument is a member of `NODES`, which is finite and not empty.
 ///
 /// A node is one data directory, and its state is what is durable there. Messages stay in the state forever and may
 /// be acted on at any time or never, which covers loss, delay, duplication and reordering.

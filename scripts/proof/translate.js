@@ -9,8 +9,9 @@
 //   ListValue    a length and a lookup function
 //   function     a Quint operator
 //
-// The sort Node stands for the elements of NODES and is uninterpreted, so nothing bounds their number. Anything that is
-// not listed in this file throws an Unsupported error.
+// The sort Node stands for the elements of NODES and is uninterpreted, so nothing bounds their number. An SMT sort is
+// never empty, so the claims assume at least one node. Anything that is not listed in this file throws an Unsupported
+// error.
 //
 // Where Quint reports a runtime error (a missing key, an index out of range), the translation yields some value
 // instead. A proved statement therefore never evaluates to false in Quint, but it could fail to evaluate.

@@ -79,10 +79,11 @@ test('the solver agrees with Quint on every supported operator', () => {
   })
 })
 
-test('a statement about nodes is proved only if it holds for any number of nodes', () => {
+test('a statement about nodes is proved only if it holds for any positive number of nodes', () => {
   const cases = [
     // [expression, proved, needs the theory of finite sets]
     ['NODES.forall(a => NODES.exists(b => a == b))', true],
+    ['NODES.exists(a => true)', true],
     ['NODES.exists(a => NODES.forall(b => a == b))', false],
     ['NODES.exists(a => NODES.exists(b => a != b))', false],
     ['allSets(q => q.forall(n => q.contains(n)))', true],
