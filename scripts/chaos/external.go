@@ -45,7 +45,7 @@ func startExternal(ctx context.Context, args []string) (int, error) {
 	f.Float64Var(&cfg.Rate, "rate", 50, "payments per second that all clients attempt together")
 	f.DurationVar(&cfg.Silence, "silence", 10*time.Minute, "give up if no line is appended for this long")
 	f.Usage = func() {
-		fmt.Fprintln(f.Output(), externalUsage)
+		fmt.Fprint(f.Output(), externalUsage, "\n")
 		f.PrintDefaults()
 	}
 	switch err := f.Parse(args); {
