@@ -7,7 +7,18 @@
       - baton_backup_to is defined and baton_backup_to is match('/|s3://')
       - baton_secrets_dir is abs
       - baton_machines.values() | map(attribute='id') | unique | length == groups.baton | length
-      - baton_settings.keys() | intersect(baton_cluster_keys) | length == 0
+    quiet: true
+
+- name: Check that the inventory leaves the cluster's data and keys alone
+  vars:
+    baton_reserved: >-
+      {{ baton_settings.keys() | select('in', baton_reserved_settings) | list
+         + baton_key_files | map('basename') | select('in', baton_reserved_key_files) | list }}
+  ansible.builtin.assert:
+    that: baton_reserved | length == 0
+    fail_msg: >-
+      The inventory must not set {{ baton_reserved | join(', ') }}. KEYS.md and MAINTENANCE.md explain how to change
+      keys and directories.
     quiet: true
 
 - name: Inspect the machine
