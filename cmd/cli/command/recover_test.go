@@ -142,6 +142,12 @@ func TestBootstrap(t *testing.T) {
 			replace(conf, `"/var/lib/baton"`, `"`+state+`"`)); err != nil {
 			t.Fatal(err)
 		}
+		// other is a new chain with the same id, whose operator has forgotten to wipe the data directory.
+		_, other := cluster(t, "--systemd", "--hosts", host, "--chain-id", "mine")
+		if err := errors.Join(replace(other, "/var/lib/baton/data", state+"/data"),
+			replace(other, `"/var/lib/baton"`, `"`+state+`"`)); err != nil {
+			t.Fatal(err)
+		}
 		permit := func() { clitest.MustHave(t, good(t, "bootstrap", "--config", conf), "chain mine begins") }
 		if !running {
 			permit()
@@ -154,10 +160,12 @@ func TestBootstrap(t *testing.T) {
 		}
 		awaitStatus(t, at(host), "the node leads", func(s api.Status) bool { return s.Leader != "" })
 		clitest.MustHave(t, good(t, "bootstrap", "--config", conf), "already exists; nothing changed")
+		clitest.MustHave(t, refused(t, "bootstrap", "--config", other), "different genesis file")
 		if code, log := node.wait(t); code != 0 {
 			t.Errorf("status %d: %s", code, log)
 		}
 		clitest.MustHave(t, good(t, "bootstrap", "--config", conf), "already exists; nothing changed")
+		clitest.MustHave(t, refused(t, "bootstrap", "--config", other), "different genesis file")
 		if _, err := os.Stat(filepath.Join(state, "data", "bootstrap")); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the permission is left: %v", err)
 		}

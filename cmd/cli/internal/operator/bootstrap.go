@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/host"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
@@ -43,10 +44,23 @@ func (n *Node) Bootstrap(ctx context.Context, veto error) (*BootstrapResult, err
 	if err = veto; err == nil {
 		err = n.permitBootstrap(ctx, &cfg)
 	}
+	if err != nil && n.hasOtherChain(ctx, &cfg) {
+		return nil, fmt.Errorf("no new chain begins: %s contains a chain with a different genesis file", cfg.DataDir)
+	}
 	if err != nil && !n.clusterExists(ctx, &cfg) {
 		return nil, fmt.Errorf("no new chain begins: %w", err)
 	}
 	return &BootstrapResult{ChainID: files.Genesis.ChainID, Nodes: cfg.InitialMembers(), Changed: err == nil}, nil
+}
+
+// hasOtherChain reports whether the data directory is known to belong to a different genesis file than the config's.
+func (n *Node) hasOtherChain(ctx context.Context, cfg *node.Config) bool {
+	want, err := n.Binary.GenesisHash(cfg.Genesis, StoppedDir(cfg.DataDir))
+	stored := readStoredChain(ctx, cfg.DataDir, [32]byte{})
+	if !stored.running {
+		err = errors.Join(err, host.RestoreOwner(cfg.DataDir))
+	}
+	return err == nil && stored.genesis != block.Hash{} && stored.genesis != want
 }
 
 // clusterExists reports whether a running member, or the data directory of this node, belongs to a cluster.
