@@ -1,5 +1,13 @@
 ---
 # Every decision is based on the current state of the machines, so an interrupted run can simply be repeated.
+- name: Check the types of the inventory's variables
+  ansible.builtin.assert:
+    that: baton_settings is mapping and baton_tokens is mapping and baton_key_files is not string
+    fail_msg: >-
+      baton_settings and baton_tokens must be dictionaries, and baton_key_files a list. An INI inventory can turn them
+      into strings, so write them in group_vars/baton.yml.
+    quiet: true
+
 - name: Check the inventory
   ansible.builtin.assert:
     that:
