@@ -127,6 +127,9 @@ func TestNothingIsLeftOut(t *testing.T) {
 	}
 	forbidden := regexp.MustCompile(`\bsed\b|rm -rf|(?m)^rm -r|hostname -I|--config /etc/baton/config.json`)
 	for _, path := range append(glob(t, guideDir+"/*.md"), validatorGuide) {
+		if filepath.Base(path) == "TUTORIAL.md" {
+			continue // it needs no machines, so scripts/doctest runs it
+		}
 		blocks, err := readGuide(strings.TrimPrefix(path, guideDir+"/"))
 		if err != nil {
 			t.Error(err)
