@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -43,12 +42,12 @@ type chainReader struct {
 	chain   string
 	address crypto.Address // of the validator
 	nodes   []rpc
-	named   []rpc // the nodes of --rpc
 	dropped error // why some were taken out of nodes, or nil
 }
 
-// newChainReader returns a reader of the URLs of --rpc, and of the first rpc of the config. The others of the config
-// are for the watch, which trusts none, so they may be strangers (M11).
+// newChainReader returns a reader of the URLs of --rpc, or of the config's first rpc if there are none. So the operator
+// can bypass a node that may be compromised. The config's other entries are only for the watch, which trusts none of
+// them, so they may belong to strangers (M11).
 func newChainReader(c chainConfig, urls []string) (*chainReader, error) {
 	r := &chainReader{chain: c.ID, address: c.key.PubKey().Address()}
 	for _, text := range urls {
@@ -56,10 +55,9 @@ func newChainReader(c chainConfig, urls []string) (*chainReader, error) {
 		if err != nil {
 			return nil, fmt.Errorf("--rpc %w", err)
 		}
-		r.named = append(r.named, node)
+		r.nodes = append(r.nodes, node)
 	}
-	r.nodes = slices.Clone(r.named)
-	if len(c.rpcs) > 0 {
+	if len(urls) == 0 && len(c.rpcs) > 0 {
 		r.nodes = append(r.nodes, c.rpcs[0])
 	}
 	return r, nil
@@ -122,8 +120,7 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 	}
 	if s.Fresh == 0 && r.dropped != nil {
 		return nil, fmt.Errorf("--halted needs an answer from every node, because one may have the only copy of a "+
-			"vote, or see new blocks. Start it. If it is lost, take it out of --rpc, or of the first place in the "+
-			"config's rpc: %w", r.dropped)
+			"vote, or see new blocks. Start it. If it is lost, take it out of --rpc: %w", r.dropped)
 	}
 	if from < 0 || from > first.block {
 		from = first.block
@@ -137,14 +134,10 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 
 // look returns the state of the node that is furthest, with the newest vote that any node has. A node that fails
 // while another one answers is not asked again.
-//
-// The config's first rpc may be a compromised node. So if the operator has named nodes, one of them must confirm the
-// height: a false low height would reopen signed heights, and a false high one would silence the validator for good.
 func (r *chainReader) look(ctx context.Context) (tip, error) {
 	var best tip
 	var vote signstate.HRS
 	var answered []rpc
-	var confirmed int64 // the greatest height that a named node shows
 	var errs []error
 	for _, node := range r.nodes {
 		t, err := r.tipOf(ctx, node)
@@ -156,23 +149,13 @@ func (r *chainReader) look(ctx context.Context) (tip, error) {
 			continue
 		}
 		answered = append(answered, node)
-		if slices.Contains(r.named, node) {
-			confirmed = max(confirmed, t.now.Height)
-		}
 		vote = signstate.Later(vote, t.vote)
 		if t.now.Compare(best.now) >= 0 {
 			best = t
 		}
 	}
-	switch {
-	case len(answered) == 0:
+	if len(answered) == 0 {
 		return tip{}, errors.Join(errNoRPC, errors.Join(errs...))
-	case len(r.named) == 0:
-	case confirmed == 0:
-		return tip{}, fmt.Errorf("no node of --rpc confirms the chain's height: %w", errors.Join(errs...))
-	case best.now.Height-confirmed > maxLag:
-		return tip{}, fmt.Errorf("%v claims height %d, but the nodes of --rpc are at %d. Either they are behind, or "+
-			"that node is compromised and must be removed from the config's rpc", best.node, best.now.Height, confirmed)
 	}
 	r.nodes = answered
 	r.dropped = errors.Join(append(errs, r.dropped)...)

@@ -45,7 +45,7 @@ func importCommand() *cobra.Command {
 	f.StringArrayVar(&i.files, "state", nil, "state file of the signer before; of several, the newest counts")
 	f.BoolVar(&i.fromChain, "from-chain", false, "read the last signed HRS from the chain if there is no state file")
 	f.StringVar(&i.genesis, "genesis", "", "genesis file of a new chain")
-	f.StringArrayVar(&i.rpc, "rpc", nil, "URL of a node that you trust, beside the first rpc of the config")
+	f.StringArrayVar(&i.rpc, "rpc", nil, "URL of a trusted node to read instead of the config's first rpc")
 	f.DurationVar(&i.wait, "wait", time.Minute, "how long to wait for new blocks")
 	f.BoolVar(&i.halted, "halted", false, "the whole chain is stalled: go on after --wait and 30 s without a block")
 	f.BoolVar(&i.force, "force", false, "trust the file if no RPC answers")

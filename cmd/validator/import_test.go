@@ -107,7 +107,7 @@ func TestImportAsksTheChain(t *testing.T) {
 		want   string
 	}{
 		"an old file":   {func(*fakeChain) {}, 94, []string{"--force"}, "the chain has a vote at 95/0/3"},
-		"a dead --rpc":  {func(*fakeChain) {}, 95, []string{"--force", dead}, "no node of --rpc confirms"},
+		"a dead --rpc":  {func(*fakeChain) {}, 95, []string{dead}, "no RPC shows the chain"},
 		"a typo":        {func(*fakeChain) {}, 950, []string{"--force"}, "ahead of the chain"},
 		"another chain": {func(c *fakeChain) { c.id = "x" }, 95, []string{"--force"}, `has the chain "x"`},
 		"a running one": {func(c *fakeChain) { c.voted = math.MaxInt64 }, 95, nil, "another signer still signs"},
@@ -189,10 +189,10 @@ func TestImportBesideACompromisedRPC(t *testing.T) {
 	h, first := hostWithChain(t, ed25519.GenPrivKey())
 	honest := httptest.NewServer(&fakeChain{id: chain, address: first.address, height: 7000, voted: 95})
 	t.Cleanup(honest.Close)
-	first.set(func() { first.height = 50_000_000 })
-	h.fails("claims height 5000000", "import", "--from-chain", "--rpc", honest.URL)
-	first.set(func() { first.height = 100 })
-	h.prints("above height/round/step 70", "import", "--from-chain", "--rpc", honest.URL)
+	for _, lie := range []int64{100, 50_000_000} {
+		first.set(func() { first.height = lie })
+		h.prints("above height/round/step 70", "import", "--from-chain", "--rpc", honest.URL)
+	}
 }
 
 func TestTypoIsLowered(t *testing.T) {

@@ -232,7 +232,8 @@ func (s *statusAnswer) examineWatch(v *validator, chain signstate.Chain) (height
 	}
 	if chain.Alarmed() {
 		s.add(reasonForeign, "chain %s: another signer has used the key at %v, so nothing is signed. Stop and disable "+
-			"that signer, and delete its key. Then run `baton-validator import --from-chain --chain-id %s`",
+			"that signer, and delete its key. Then run `baton-validator import --from-chain --chain-id %s`, "+
+			"and add --rpc with the URL of a node that someone else runs",
 			v.ID, chain.Foreign, shellquote.Word(v.ID))
 	}
 	if !chain.Open() {
