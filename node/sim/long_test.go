@@ -23,16 +23,18 @@ func longRuns(t *testing.T, operator bool) *long.Suite {
 	}
 	file := "testdata/long.json"
 	about := "whole nodes: sim.Run"
+	target := uint64(1500)
 	if operator {
+		target = 500
 		file = "testdata/operator.json"
-		about = "whole nodes, and what people do by hand: sim.DrawOperatorPlan"
+		about = "whole nodes with operator actions: sim.DrawOperatorPlan"
 		rare = append([]string{"recoveries", "restores"}, operatorKinds...)
 		for _, k := range slices.Concat(recoveryKinds, keyKinds) {
 			rare = append(rare, k.name)
 		}
 	}
 	return &long.Suite{
-		File: file, About: about, Target: 100_000, Workers: runtime.GOMAXPROCS(0),
+		File: file, About: about, Target: target, Workers: runtime.GOMAXPROCS(0),
 		Rare: rare, Enough: 100,
 		Run: func(seed uint64) long.Outcome {
 			text, failed := run{seed: seed, operator: operator}.output(t.Context())

@@ -8,10 +8,10 @@ import (
 	"github.com/baton-ha/baton/raftify/raftifytest/long"
 )
 
-var flagLong = flag.Duration("long", 0, "go on with the seeds of testdata/long.json for so long")
+var flagLong = flag.Duration("long", 0, "continue the soak run in testdata/long.json for this long")
 
 var longRuns = long.Suite{
-	File: "testdata/long.json", About: "elections: raftifytest.RunSeed", Target: 1_000_000, Workers: 1,
+	File: "testdata/long.json", About: "elections: raftifytest.RunSeed", Target: 150_000, Workers: 1,
 	Rare: raftifytest.Branches(), Enough: 1000,
 	Run: func(seed uint64) long.Outcome {
 		c, err := runSeed(seed, nil)

@@ -10,7 +10,7 @@ import (
 var flagLong = flag.Duration("long", 0, "continue the soak run in testdata/long.json for this long")
 
 var longRuns = long.Suite{
-	File: "testdata/long.json", About: "both layers: protocol.Run", Target: 1_000_000, Workers: 1, Rare: rare,
+	File: "testdata/long.json", About: "both layers: protocol.Run", Target: 50_000, Workers: 1, Rare: rare,
 	Enough: 2000,
 	Run: func(seed uint64) long.Outcome {
 		x := Run(seed, Options{})

@@ -1,6 +1,6 @@
 // Package long runs soak tests: a very large number of simulator seeds, split over several sessions. It records the
 // results in a file, and each session continues with the next seed. A record can only be written from a clean
-// checkout, and applies to one version of the core.
+// checkout, and applies to one version of the core. Failed seeds stay in the record permanently.
 package long
 
 import (
@@ -9,11 +9,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 )
@@ -37,7 +37,22 @@ type Range struct {
 	Steps   uint64 `json:"steps"`
 }
 
-// Record holds the accumulated results of a soak test, as stored in its JSON file. Do not edit that file by hand.
+// Failure describes a seed that violated an invariant.
+type Failure struct {
+	Seed      uint64 `json:"seed"`
+	Commit    string `json:"commit"`
+	Violation string `json:"violation"`
+	// Cause is filled in by the person who investigates the failure, and names the commit that fixes it. Running the
+	// seed again would prove nothing, because almost any change to the code gives a seed a different schedule.
+	Cause string `json:"cause"`
+}
+
+func (f Failure) String() string {
+	return fmt.Sprintf("seed %d at %s: %s", f.Seed, f.Commit, f.Violation)
+}
+
+// Record holds the accumulated results of a soak test, as stored in its JSON file. The only field to edit by hand is
+// the Cause of a failure.
 type Record struct {
 	About            string         `json:"about"`
 	Core             string         `json:"core"`  // see CoreHash
@@ -48,14 +63,12 @@ type Record struct {
 	Target           uint64         `json:"target_seeds"`
 	Ranges           []Range        `json:"ranges"`
 	Branches         map[string]int `json:"branches"`
-	Violations       []string       `json:"violations"`
+	Failures         []Failure      `json:"failures"` // including failures on earlier versions of the core
 }
-
-func newRecord() *Record { return &Record{Branches: map[string]int{}, Violations: []string{}} }
 
 // Load reads a record. If the file does not exist, the record is empty.
 func Load(path string) (*Record, error) {
-	r := newRecord()
+	r := &Record{Branches: map[string]int{}, Failures: []Failure{}}
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
@@ -87,10 +100,15 @@ func (r *Record) check() error {
 	return nil
 }
 
-// Complaints returns the recorded violations. If at least enough seeds have been run, it also lists the rare code
-// paths that no seed has reached.
+// Complaints lists the failures that have no cause yet. If at least enough seeds have been run, it also lists the rare
+// code paths that no seed has reached.
 func (r *Record) Complaints(enough uint64, rare []string) []string {
-	out := slices.Clone(r.Violations)
+	var out []string
+	for _, f := range r.Failures {
+		if f.Cause == "" {
+			out = append(out, fmt.Sprintf(`%v (investigate it, and fill in its "cause" in the record)`, f))
+		}
+	}
 	for _, b := range rare {
 		if r.Seeds >= enough && r.Branches[b] == 0 {
 			out = append(out, fmt.Sprintf("%d seeds never reached %q", r.Seeds, b))
@@ -100,16 +118,15 @@ func (r *Record) Complaints(enough uint64, rare []string) []string {
 }
 
 // extend runs the seeds that follow the recorded seeds, for roughly limit or until Target is reached, and saves the
-// record. If the existing record is for a different version of the core, it starts over. The error lists the seeds
-// that violated an invariant in this session.
+// record. If the existing record is for a different version of the core, it starts over and keeps only the failures.
+// The error lists the seeds that failed in this session.
 func (s *Suite) extend(ctx context.Context, source Source, limit time.Duration) (*Record, error) {
 	r, err := Load(s.File)
 	if err != nil {
 		return nil, err
 	}
 	if r.Core != source.Core {
-		r = newRecord()
-		r.Core = source.Core
+		r = &Record{Core: source.Core, Branches: map[string]int{}, Failures: r.Failures}
 	}
 	r.About = s.About
 	r.Target = s.Target
@@ -117,7 +134,8 @@ func (s *Suite) extend(ctx context.Context, source Source, limit time.Duration) 
 	began := time.Now()
 	var mu sync.Mutex
 	var simulated time.Duration
-	var broken []string
+	var failed error
+	branches := maps.Clone(r.Branches)
 	next := part.From
 	var wg sync.WaitGroup
 	for range s.Workers {
@@ -136,10 +154,13 @@ func (s *Suite) extend(ctx context.Context, source Source, limit time.Duration) 
 				part.Steps += o.Steps
 				simulated += o.Simulated
 				for k, n := range o.Branches {
-					r.Branches[k] += n
+					branches[k] += n
 				}
 				if o.Violation != "" {
-					broken = append(broken, fmt.Sprintf("seed %d at %s: %s", seed, part.Commit, o.Violation))
+					// Save the failure now, because the session may be killed before it ends.
+					f := Failure{Seed: seed, Commit: source.Commit, Violation: o.Violation}
+					r.addFailure(f)
+					failed = errors.Join(failed, errors.New(f.String()), r.save(s.File))
 				}
 				mu.Unlock()
 			}
@@ -151,20 +172,20 @@ func (s *Suite) extend(ctx context.Context, source Source, limit time.Duration) 
 	}
 	part.To = next - 1
 	part.Seconds = int(time.Since(began).Seconds())
-	slices.Sort(broken)
 	r.Ranges = append(r.Ranges, part)
 	r.Seeds = part.To
 	r.Steps += part.Steps
 	r.SimulatedSeconds += uint64(simulated.Seconds())
 	r.WallSeconds += part.Seconds
-	r.Violations = append(r.Violations, broken...)
-	if err := r.save(s.File); err != nil {
-		return r, err
+	r.Branches = branches
+	return r, errors.Join(failed, r.save(s.File))
+}
+
+// addFailure appends f, unless an interrupted session has already recorded that seed at that commit.
+func (r *Record) addFailure(f Failure) {
+	if !slices.ContainsFunc(r.Failures, func(old Failure) bool { return old.Seed == f.Seed && old.Commit == f.Commit }) {
+		r.Failures = append(r.Failures, f)
 	}
-	if len(broken) > 0 {
-		return r, errors.New(strings.Join(broken, "\n"))
-	}
-	return r, nil
 }
 
 func (r *Record) save(path string) error {

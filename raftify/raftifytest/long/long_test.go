@@ -39,7 +39,7 @@ func TestContinue(t *testing.T) {
 		t.Errorf("%v were run", seen)
 	}
 	if r.Seeds != 10 || r.Steps != 55 || r.SimulatedSeconds != 10 || len(r.Ranges) != 2 || r.Branches["b"] != 10 ||
-		len(r.Violations) != 1 {
+		len(r.Failures) != 1 {
 		t.Errorf("%+v", r)
 	}
 	if _, err := s.extend(t.Context(), Source{"second", "core"}, time.Hour); err != nil || len(seen) != 10 {
@@ -60,5 +60,51 @@ func TestContinue(t *testing.T) {
 	}
 	if _, err := Load(path); err == nil {
 		t.Error("an inconsistent record was accepted")
+	}
+}
+
+// A failed seed is saved before its session ends, survives a change of the core, and is reported until it has a cause.
+func TestFailureIsNeverDropped(t *testing.T) {
+	const badSeed = 2
+	dir := t.TempDir()
+	s := Suite{File: filepath.Join(dir, "record.json"), Target: 3, Workers: 1}
+	killed := filepath.Join(dir, "killed.json")
+	s.Run = func(seed uint64) Outcome {
+		o := Outcome{Steps: 1, Branches: map[string]int{"b": 1}}
+		if seed == badSeed {
+			o.Violation = "I1: two leaders"
+		}
+		if seed > badSeed && s.File != killed {
+			// This is the file that the session would leave behind if it were killed now.
+			if err := os.Link(s.File, killed); err != nil {
+				t.Errorf("the failure has not been saved: %v", err)
+			}
+		}
+		return o
+	}
+	if _, err := s.extend(t.Context(), Source{"first", "core"}, time.Hour); err == nil {
+		t.Fatal("the failure was not reported")
+	}
+	want := []Failure{{Seed: badSeed, Commit: "first", Violation: "I1: two leaders"}}
+	s.File = killed
+	if r, err := Load(killed); err != nil || !slices.Equal(r.Failures, want) {
+		t.Fatalf("after the kill: %+v, %v", r, err)
+	}
+	r, _ := s.extend(t.Context(), Source{"first", "core"}, time.Hour)
+	if !slices.Equal(r.Failures, want) || r.Seeds != 3 || r.Branches["b"] != 3 {
+		t.Errorf("the resumed session counted something twice: %+v", r)
+	}
+
+	s.Run = func(uint64) Outcome { return Outcome{} }
+	if _, err := s.extend(t.Context(), Source{"second", "changed core"}, time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	r, err := Load(s.File)
+	if err != nil || !slices.Equal(r.Failures, want) || len(r.Complaints(0, nil)) != 1 {
+		t.Fatalf("after a change of the core: %+v, %v", r, err)
+	}
+	r.Failures[0].Cause = "fixed in second"
+	if complaints := r.Complaints(0, nil); len(complaints) != 0 {
+		t.Errorf("a failure with a cause is still reported: %q", complaints)
 	}
 }

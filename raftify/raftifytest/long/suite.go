@@ -35,7 +35,7 @@ func (s *Suite) Continue(t *testing.T, d time.Duration) {
 	t.Logf("%d seeds, %d steps, %d s of virtual time", r.Seeds, r.Steps, r.SimulatedSeconds)
 }
 
-// Check fails the test if the recorded runs found a violation, or missed one of the Rare code paths.
+// Check fails the test if the record contains a failure without a cause, or missed one of the Rare code paths.
 func (s *Suite) Check(t *testing.T) {
 	t.Helper()
 	r, err := Load(s.File)
