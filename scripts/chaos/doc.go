@@ -26,7 +26,7 @@
 // the attempts of the slowest payment in each fault that left a majority connected.
 //
 // With --soak, a single cluster runs for the whole duration with pruning enabled and the default cache sizes. Before
-// the first fault, a warm-up creates 500,000 accounts (--accounts). A replica and an indexer also serve clients; both
+// the load starts, a warm-up creates 500,000 accounts (--accounts). A replica and an indexer also serve clients; both
 // run on the clients' host and share its network faults. A second replica retains all blocks, and serves as the
 // reference for checking the other nodes and the index.
 //

@@ -268,6 +268,9 @@ func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 	after := context.WithoutCancel(ctx)
 	poll := 100 * time.Millisecond
 	if t.soak != nil {
+		if err := t.soak.warmUp(ctx, t.load); err != nil {
+			return nil, fmt.Errorf("warm up: %w; logs are in %s", err, t.dir)
+		}
 		poll = 250 * time.Millisecond // to save CPU time
 	}
 	t.watch = t.cl.Watch(poll, 500*time.Millisecond)

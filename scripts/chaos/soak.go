@@ -124,8 +124,10 @@ func (s *soak) sample(ctx context.Context, start time.Time, file string) (err er
 	}
 }
 
-// warmUp creates the accounts. The payer is an account that the load generator leaves idle.
+// warmUp creates the accounts. The payer is an account that the load generator leaves idle. Call it before the load
+// starts: the warm-up saturates the machine, which would distort the load's latencies and its clients' hedging delays.
 func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
+	fmt.Printf("creating %d accounts\n", s.accounts)
 	c, err := client.New(s.cl.URLs(), client.Options{HTTP: s.cl.HTTP, Hedge: 10 * time.Second})
 	if err != nil {
 		return err
@@ -140,7 +142,7 @@ func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
 				return err
 			}
 		}
-		if err := s.submit(ctx, c, txs, l.StartedAt); err != nil {
+		if err := s.submit(ctx, c, txs, began); err != nil {
 			return err
 		}
 		// Wait for the replicas and the index now and then, or the processors would prune blocks that they still need.
@@ -155,8 +157,14 @@ func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
 			}
 		}
 	}
+	// The checks measure time from the start of the load, so the warm-up's payments get negative times.
+	took := time.Since(began)
+	for i := range s.warmUpOps {
+		s.warmUpOps[i].Call -= took
+		s.warmUpOps[i].Return -= took
+	}
 	s.notes = append(s.notes, fmt.Sprintf("warm-up: %d extra payments created %d accounts in %.0f s", warmUpPayments,
-		s.accounts, time.Since(began).Seconds()))
+		s.accounts, took.Seconds()))
 	return nil
 }
 
@@ -172,8 +180,8 @@ func (s *soak) warmUpTransfers(n int) (messages []json.RawMessage) {
 }
 
 // submit sends a batch of the warm-up until all of its payments are final, and records them for the checks.
-func (s *soak) submit(ctx context.Context, c *client.Client, txs []*block.Tx, loadStart time.Time) error {
-	call := time.Since(loadStart)
+func (s *soak) submit(ctx context.Context, c *client.Client, txs []*block.Tx, began time.Time) error {
+	call := time.Since(began)
 	// Retry, because after a leader change a payment may be rejected for a gap in its nonces.
 	return launch.Await(ctx, 3*recoveryLimit, "the warm-up", func() (bool, error) {
 		sending, cancel := context.WithTimeout(ctx, recoveryLimit)
@@ -184,7 +192,7 @@ func (s *soak) submit(ctx context.Context, c *client.Client, txs []*block.Tx, lo
 			}
 			s.warmUpOps = append(s.warmUpOps, load.Op{
 				Kind: load.Transfer, Hash: txs[0].Hash(), Outcome: load.Done, Receipt: o.Receipt,
-				Call: call, Return: time.Since(loadStart),
+				Call: call, Return: time.Since(began),
 			})
 			txs = txs[1:]
 		}
@@ -192,23 +200,18 @@ func (s *soak) submit(ctx context.Context, c *client.Client, txs []*block.Tx, lo
 	})
 }
 
-// soakFaults warms up the cluster and then executes the plan, while sampling resource usage and taking backups.
-func (t *testbed) soakFaults(ctx context.Context, plan nemesis.Plan) (out nemesis.Outcome) {
+// soakFaults executes the plan while sampling resource usage and taking backups.
+func (t *testbed) soakFaults(ctx context.Context, plan nemesis.Plan) nemesis.Outcome {
 	sampling, stop := context.WithCancel(ctx)
 	sampled := make(chan error, 1)
 	go func() { sampled <- t.soak.sample(sampling, t.load.StartedAt, filepath.Join(t.s.out, "usage.jsonl")) }()
 	var timers sync.WaitGroup
 	timers.Go(func() { t.soak.backups.runTimers(sampling) })
-	fmt.Printf("creating %d accounts\n", t.soak.accounts)
-	err := t.soak.warmUp(ctx, t.load)
-	t.soak.usage.From = time.Since(t.load.StartedAt).Seconds()
-	if err == nil {
-		out = nemesis.Run(ctx, t.world, plan)
-	}
+	out := nemesis.Run(ctx, t.world, plan)
 	t.soak.usage.To = time.Since(t.load.StartedAt).Seconds()
 	stop()
 	timers.Wait()
-	if err = errors.Join(err, <-sampled); err != nil {
+	if err := <-sampled; err != nil {
 		out.Errors = append(out.Errors, err.Error())
 	}
 	return out

@@ -25,21 +25,18 @@ func (s *Series) SVG() []byte {
 	for i, node := range s.Nodes {
 		p(`<text x="%d" y="24" font-weight="bold" fill="%s">— %s</text>`, margin+100*i, color(i), node)
 	}
-	p(`<text x="%d" y="24">grey: the warm-up, before the first fault</text>`, panelWidth+2*margin)
 	for i, q := range quantities() {
 		lines, top := s.lines(q)
 		p(`<g transform="translate(%d %d)">`, margin+i%2*(panelWidth+margin), 65+i/2*(panelHeight+65))
 		p(`<text y="-10" font-weight="bold">%s</text>`, q.name)
-		p(`<rect width="%.0f" height="%d" fill="#eee"/>`, panelWidth*s.From/s.To, panelHeight)
 		for _, part := range []float64{0, 0.5, 1} {
 			y := panelHeight * (1 - part)
 			p(`<path d="M0 %gh%d" stroke="#ccc"/>`, y, panelWidth)
 			p(`<text x="-6" y="%g" text-anchor="end">%g</text>`, y+4, top*part)
 		}
 		for third := range 4 {
-			since := (s.To - s.From) * float64(third) / 3
-			p(`<text x="%.0f" y="%d" text-anchor="middle">%.0f min</text>`, panelWidth*(s.From+since)/s.To,
-				panelHeight+18, since/60)
+			minutes := s.To / 60 * float64(third) / 3
+			p(`<text x="%d" y="%d" text-anchor="middle">%.0f min</text>`, panelWidth*third/3, panelHeight+18, minutes)
 		}
 		for node, line := range lines {
 			fmt.Fprintf(&b, `<polyline fill="none" stroke="%s" stroke-width="1.5" points="`, color(node))

@@ -79,9 +79,8 @@ func quantities() []quantity {
 type Series struct {
 	Nodes   []string `json:"nodes"`
 	Samples []Sample `json:"samples"`
-	// From and To are the start and the end of the faults, as in Sample.At.
-	From float64 `json:"from_s"`
-	To   float64 `json:"to_s"`
+	// To is the end of the faults, as in Sample.At.
+	To float64 `json:"to_s"`
 }
 
 // values returns the sorted values of a node between two times.
@@ -103,7 +102,7 @@ const minSamples = 5
 // filling. Check compares lower quartiles, because a fault raises a value only temporarily, whereas a leak raises its
 // floor.
 func (s *Series) Check() (all []*judge.Verdict) {
-	third := (s.To - s.From) / 3
+	third := s.To / 3
 	for _, node := range s.Nodes {
 		v := judge.NewVerdict(node+" was never restarted, and its resource usage levelled off", "")
 		starts := slices.Compact(s.values(node, func(s Sample) float64 { return s.Started }, 0, s.To))
@@ -112,7 +111,7 @@ func (s *Series) Check() (all []*judge.Verdict) {
 		}
 		var details []string
 		for _, q := range quantities() {
-			second := s.values(node, q.of, s.From+third, s.To-third)
+			second := s.values(node, q.of, third, s.To-third)
 			last := s.values(node, q.of, s.To-third, s.To)
 			if min(len(second), len(last)) < minSamples {
 				v.Fail("too few samples: %d and %d", len(second), len(last))
