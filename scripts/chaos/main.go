@@ -115,7 +115,7 @@ func parse(args []string) (*settings, bool, error) {
 	f.BoolVar(&s.short, "short", false, "inject fewer kinds of faults, and end each fault sooner")
 	f.BoolVar(&s.soak, "soak", false,
 		"look for leaks in the first cluster only, with pruning, replicas, an index and backups (use --duration 1h)")
-	f.IntVar(&s.accounts, "accounts", 500_000, "number of accounts that --soak creates before the first fault")
+	f.IntVar(&s.accounts, "accounts", 500_000, "number of accounts that --soak creates before the load starts")
 	only := f.String("only", "", "inject only these kinds of faults, separated by commas (see --list)")
 	f.StringVar(&s.out, "out", "chaos-report", "output directory for the report")
 	f.StringVar(&s.summary, "summary", "", "also write a Markdown summary to this file; requires a clean checkout")

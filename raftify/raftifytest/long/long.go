@@ -52,7 +52,7 @@ func (f Failure) String() string {
 }
 
 // Record holds the accumulated results of a soak test, as stored in its JSON file. The only field to edit by hand is
-// the Cause of a failure.
+// the Cause of a failure. A session overwrites the file, so do not edit it or start a second session while one runs.
 type Record struct {
 	About            string         `json:"about"`
 	Core             string         `json:"core"`  // see CoreHash
@@ -149,7 +149,7 @@ func (s *Suite) extend(ctx context.Context, source Source, limit time.Duration) 
 				}
 				next++
 				mu.Unlock()
-				o := s.Run(seed)
+				o := s.runSeed(seed)
 				mu.Lock()
 				part.Steps += o.Steps
 				simulated += o.Simulated
@@ -181,9 +181,21 @@ func (s *Suite) extend(ctx context.Context, source Source, limit time.Duration) 
 	return r, errors.Join(failed, r.save(s.File))
 }
 
-// addFailure appends f, unless an interrupted session has already recorded that seed at that commit.
+// runSeed runs one seed, and treats a panic as a violation.
+func (s *Suite) runSeed(seed uint64) (o Outcome) {
+	defer func() {
+		if r := recover(); r != nil {
+			o.Violation = fmt.Sprint("panic: ", r)
+		}
+	}()
+	return s.Run(seed)
+}
+
+// addFailure appends f, unless the same failure is already waiting for its cause. That happens when a session repeats
+// the seeds of an interrupted session.
 func (r *Record) addFailure(f Failure) {
-	if !slices.ContainsFunc(r.Failures, func(old Failure) bool { return old.Seed == f.Seed && old.Commit == f.Commit }) {
+	open := func(old Failure) bool { return old.Seed == f.Seed && old.Violation == f.Violation && old.Cause == "" }
+	if !slices.ContainsFunc(r.Failures, open) {
 		r.Failures = append(r.Failures, f)
 	}
 }

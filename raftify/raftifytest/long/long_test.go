@@ -108,3 +108,21 @@ func TestFailureIsNeverDropped(t *testing.T) {
 		t.Errorf("a failure with a cause is still reported: %q", complaints)
 	}
 }
+
+// A panic counts as a failure, and the cause of an earlier failure does not excuse a new failure of the same seed.
+func TestSeedFailsAgain(t *testing.T) {
+	s := Suite{File: filepath.Join(t.TempDir(), "record.json"), Target: 1, Workers: 1}
+	s.Run = func(uint64) Outcome { panic("index out of range") }
+	r, _ := s.extend(t.Context(), Source{"first", "core"}, time.Hour)
+	if len(r.Failures) != 1 || r.Failures[0].Violation != "panic: index out of range" {
+		t.Fatalf("after a panic: %+v", r)
+	}
+	r.Failures[0].Cause = "fixed in second"
+	if err := r.save(s.File); err != nil {
+		t.Fatal(err)
+	}
+	r, _ = s.extend(t.Context(), Source{"second", "changed core"}, time.Hour)
+	if len(r.Failures) != 2 || len(r.Complaints(0, nil)) != 1 {
+		t.Errorf("after the same panic at a later commit: %+v", r)
+	}
+}
