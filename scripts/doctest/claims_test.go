@@ -73,7 +73,7 @@ func TestRedRecordsHaveTheirCause(t *testing.T) {
 
 var records = flag.Bool("records", false, "require records of the present core (make test-release PART=records)")
 
-// The recorded results of the long test runs must match the current core. Regenerating them takes two hours, so the
+// The recorded results of the long test runs must match the current core. Regenerating them takes hours, so the
 // test runs only with -records: a change to the core may be merged without new results, but not released.
 func TestRecordsAreOfThisCore(t *testing.T) {
 	if !*records {
