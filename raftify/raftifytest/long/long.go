@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -185,6 +186,7 @@ func (s *Suite) extend(ctx context.Context, source Source, limit time.Duration) 
 func (s *Suite) runSeed(seed uint64) (o Outcome) {
 	defer func() {
 		if r := recover(); r != nil {
+			debug.PrintStack() // not in the violation, which must be the same for every run of the seed
 			o.Violation = fmt.Sprint("panic: ", r)
 		}
 	}()
