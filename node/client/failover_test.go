@@ -142,6 +142,35 @@ func TestHedgedCalls(t *testing.T) {
 	}
 }
 
+// Slow responses raise the hedging delay to 2.4 s. Once responses are fast again, a single transaction fails over after
+// a second. A batch still gets the full delay, because it may be much larger than the batches before it.
+func TestFailoverAfterSlowResponses(t *testing.T) {
+	dead, slow, good := reply{after: silent}, reply{1200 * ms, accept}, reply{5 * ms, accept}
+	for way, want := range map[string]time.Duration{"Submit": 1005 * ms, "SubmitAll": 2405 * ms} {
+		synctest.Test(t, func(t *testing.T) {
+			c, nodes := warmClient(t)
+			pay := func() {
+				if err := submitters[way](t.Context(), c, numbered(1)[0]); err != nil {
+					t.Fatalf("%s: %v", way, err)
+				}
+			}
+			for _, r := range []reply{slow, good} {
+				nodes.become(r, r, r)
+				for range 10 {
+					pay()
+					<-time.After(100 * ms)
+				}
+			}
+			nodes.become(dead, good, good)
+			began := time.Now()
+			pay()
+			if took := time.Since(began); took != want {
+				t.Errorf("%s took %v, want %v", way, took, want)
+			}
+		})
+	}
+}
+
 // The client moves away from an unresponsive node even if the caller's deadlines are shorter than the hedging delay.
 func TestShortDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

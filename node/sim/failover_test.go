@@ -202,8 +202,9 @@ func (s *clientLab) checkBystanders(users []*user, victim *machine) {
 	}
 }
 
-// TestFailoverAfterSlowPeriod checks the wait in a 2+3 partition that follows another fault. Slow responses have raised
-// the client's hedging delay to 1.2 s, and its first two nodes are on the small side. It must wait that long only once.
+// TestFailoverAfterSlowPeriod checks the wait in a 2+3 partition that follows another fault. For a while, responses
+// took over a second, and the client's first two nodes are on the small side. Now that responses are fast again, it
+// must try the second node after a second, and must not wait that long for the third.
 func TestFailoverAfterSlowPeriod(t *testing.T) {
 	inClientLab(t, 1, ms, nil, func(s *clientLab) {
 		leader := s.leader()
@@ -221,8 +222,8 @@ func TestFailoverAfterSlowPeriod(t *testing.T) {
 			}
 		}
 		payFor(2 * time.Second)
-		distance(300 * ms)
-		payFor(5 * time.Second)
+		distance(600 * ms)
+		payFor(10 * time.Second)
 		distance(ms / 2)
 		payFor(2 * time.Second)
 
@@ -231,7 +232,7 @@ func TestFailoverAfterSlowPeriod(t *testing.T) {
 		heal := s.partition(leader, s.machines[(first+1)%len(s.machines)])
 		s.call(users[0], true)
 		heal()
-		s.atMost("longest wait", longestWait(users), 1600*ms)
+		s.atMost("longest wait", longestWait(users), 1400*ms)
 	})
 }
 

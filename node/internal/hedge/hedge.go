@@ -19,6 +19,8 @@ const (
 	Initial = 250 * time.Millisecond
 	// Longest caps the delay, so that a server that responds ever more slowly cannot raise it indefinitely.
 	Longest = 3 * time.Second
+	// longestWhenFast caps UniformDelay once responses are fast again.
+	longestWhenFast = time.Second
 
 	// period is the length of one sample, which records the highest latency among the responses in that time. A leader
 	// change delays all outstanding requests, which then complete together, so it produces a single sample no matter
@@ -45,6 +47,7 @@ type Estimator struct {
 	periodEnd time.Time       // end of the latest sample's period
 	usual     time.Duration   // highest sample, excluding outliers
 	sustained time.Duration   // highest median of any stretch consecutive samples
+	current   time.Duration   // median of the latest stretch samples
 }
 
 // Delay returns how long to wait for a response before also sending the request to another server. This is twice the
@@ -58,6 +61,19 @@ func (e *Estimator) Delay(least time.Duration) time.Duration {
 	}
 	most := min(max(spread*e.sustained, Initial), Longest)
 	return max(min(2*e.usual, most), least)
+}
+
+// UniformDelay is like Delay, but for requests that all take a server about the same effort, such as single payments.
+// It is capped at one second or at spread times the current latency, whichever is greater.
+//
+// Delay remembers a stretch of slow responses, so that the next expensive request is not sent to every server. Among
+// uniform requests, such a stretch usually means an outage, and remembering it would add seconds to the next failover.
+// The trade-off is that if a burst follows fast responses, every request that queues for over a second is hedged.
+func (e *Estimator) UniformDelay(least time.Duration) time.Duration {
+	delay := e.Delay(least)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return min(delay, max(spread*e.current, longestWhenFast))
 }
 
 // Observe records the latency of a request whose response has just arrived. sent is the time at which the request was
@@ -83,7 +99,9 @@ func (e *Estimator) Observe(sent time.Time) {
 	sorted := slices.Sorted(slices.Values(e.recent))
 	ignored := min(outliers, len(sorted)/4) // with few samples, ignore at most a quarter as outliers
 	e.usual = sorted[len(sorted)-1-ignored]
-	e.sustained = highestMedian(e.recent, min(stretch, len(e.recent)))
+	n := min(stretch, len(e.recent))
+	e.sustained = highestMedian(e.recent, n)
+	e.current = highestMedian(e.recent[len(e.recent)-n:], n)
 }
 
 // highestMedian returns the highest median of any n consecutive values. If n is even, it uses the lower of the two

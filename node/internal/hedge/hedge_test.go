@@ -67,6 +67,31 @@ func TestDelay(t *testing.T) {
 	})
 }
 
+func TestUniformDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var e Estimator
+		for _, step := range []struct {
+			when          string
+			responses     int
+			latency, want time.Duration
+		}{
+			{"before the first response", 0, 0, Initial},
+			{"while the cluster is slow", 20, 1200 * ms, 2400 * ms},
+			{"when it is less slow", 20, 400 * ms, 1600 * ms},
+			{"after three fast responses", 3, 5 * ms, 1600 * ms},
+			{"after the fourth", 1, 5 * ms, time.Second},
+			{"when the slow samples are gone", samples, 5 * ms, 40 * ms},
+		} {
+			for range step.responses {
+				e.answer(period, 1, step.latency)
+			}
+			if got := e.UniformDelay(40 * ms); got != step.want {
+				t.Errorf("%s: %v, want %v", step.when, got, step.want)
+			}
+		}
+	})
+}
+
 // TestFewRequestsAreHedged verifies that few requests take longer than the hedging delay. The exception is a
 // distribution with scattered latencies above Initial, which the estimator cannot distinguish from outages.
 func TestFewRequestsAreHedged(t *testing.T) {

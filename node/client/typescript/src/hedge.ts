@@ -4,6 +4,8 @@
 export const initialMs = 250;
 const leastMs = 40;
 export const longestMs = 3000;
+/** For uniform requests, the cap is this or `spread` times the current latency, whichever is greater. */
+const longestWhenFastMs = 1000;
 /** Each sample is the highest latency in one period, so a leader change produces only one slow sample. */
 const periodMs = 100;
 const samples = 128;
@@ -18,6 +20,12 @@ export class Estimator {
   readonly #recent: number[] = [];
   #periodEnd = -Infinity;
   #delayMs = initialMs;
+  readonly #uniform: boolean;
+
+  /** Requests are uniform if they all take a node about the same effort, as single payments do. */
+  constructor(requests: 'uniform' | 'varied') {
+    this.#uniform = requests === 'uniform';
+  }
 
   /** Returns how long to wait for a response before also trying another node. */
   delayMs(): number {
@@ -39,8 +47,11 @@ export class Estimator {
     }
     const highestFirst = [...this.#recent].sort((a, b) => b - a);
     const ignored = Math.min(outliers, Math.floor(highestFirst.length / 4)); // ignore fewer while samples are scarce
-    const sustained = highestMedian(this.#recent, Math.min(stretch, this.#recent.length));
-    const most = Math.min(Math.max(spread * sustained, initialMs), longestMs);
+    const n = Math.min(stretch, this.#recent.length);
+    const sustained = highestMedian(this.#recent, n);
+    const current = highestMedian(this.#recent.slice(-n), n);
+    let most = Math.min(Math.max(spread * sustained, initialMs), longestMs);
+    if (this.#uniform) most = Math.min(most, Math.max(spread * current, longestWhenFastMs));
     this.#delayMs = Math.max(Math.min(2 * highestFirst[ignored], most), leastMs);
   }
 }
