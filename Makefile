@@ -152,7 +152,7 @@ sim-failover: ## measure the longest client wait across 1,000 simulated faults
 	$(GO) test -timeout 0 -count=1 -run '^Test(FailoverOf|NoStorm)' -v ./node/sim -faults 100
 
 # sim-long adds to the existing records, or starts new ones if the consensus core has changed since they were made. Each
-# simulator stops at its record's target_seeds. Reaching all four targets takes about two and a half hours on two cores.
+# simulator stops at its record's target_seeds. Reaching all four targets takes several hours on two cores.
 LONG ?= 10m
 sim-long: ## run the simulators and record the results; needs a clean checkout (LONG=10m per simulator)
 	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./raftify/raftifytest -long $(LONG)
