@@ -27,8 +27,8 @@
 // delay, it can rise above 250 ms only as far as four times the highest median of seven consecutive samples. If the
 // second node does not respond either, each further node follows after the same delay, but after at most 250 ms.
 //
-// The delay of [Client.Submit] also drops as soon as responses are fast again. It is capped at 1 s or four times the
-// median of the latest seven samples, whichever is greater.
+// For a single transaction, the delay is also capped at 1 s or four times the median of the latest seven samples,
+// whichever is greater. After a slow period, four fast samples therefore bring it back to at most 1 s.
 //
 // The client keeps separate delays for single transactions, batches, state reads and history reads. If some of your
 // queries are much slower than the rest, use a separate Client for them. Otherwise they are needlessly sent to several

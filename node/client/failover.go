@@ -21,7 +21,7 @@ type kind int
 
 const (
 	write       kind = iota // one transaction
-	listWrite               // a batch from SubmitAll
+	listWrite               // several transactions from SubmitAll
 	stateRead               // reads the current state, which every node has
 	historyRead             // reads blocks, receipts or the index, which some nodes lack
 	kinds

@@ -73,13 +73,13 @@ func (n *timedNodes) wantAsked(t *testing.T, hosts ...string) {
 func warmClient(t *testing.T) (*client.Client, *timedNodes) {
 	t.Helper()
 	n := &timedNodes{}
-	n.become(reply{5 * ms, accept}, reply{}, reply{})
+	n.become(reply{5 * ms, acceptAll}, reply{}, reply{})
 	c, err := client.New([]string{"http://a", "http://b", "http://c"}, client.Options{HTTP: &http.Client{Transport: n}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, submit := range submitters {
-		if err := submit(t.Context(), c, numbered(1)[0]); err != nil {
+	for size := 1; size <= 2; size++ { // single transactions and batches have separate delays
+		if err := c.SubmitAll(t.Context(), numbered(size), api.WaitFinal)[0].Err; err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -145,13 +145,24 @@ func TestHedgedCalls(t *testing.T) {
 // Slow responses raise the hedging delay to 2.4 s. Once responses are fast again, a single transaction fails over after
 // a second. A batch still gets the full delay, because it may be much larger than the batches before it.
 func TestFailoverAfterSlowResponses(t *testing.T) {
-	dead, slow, good := reply{after: silent}, reply{1200 * ms, accept}, reply{5 * ms, accept}
-	for way, want := range map[string]time.Duration{"Submit": 1005 * ms, "SubmitAll": 2405 * ms} {
+	dead, slow, good := reply{after: silent}, reply{1200 * ms, acceptAll}, reply{5 * ms, acceptAll}
+	batch := func(ctx context.Context, c *client.Client, _ *block.Tx) error {
+		return c.SubmitAll(ctx, numbered(2), api.WaitFinal)[0].Err
+	}
+	for _, way := range []struct {
+		name   string
+		submit func(context.Context, *client.Client, *block.Tx) error
+		want   time.Duration
+	}{
+		{"Submit", submitters["Submit"], 1005 * ms},
+		{"SubmitAll with one transaction", submitters["SubmitAll"], 1005 * ms},
+		{"SubmitAll with two transactions", batch, 2405 * ms},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			c, nodes := warmClient(t)
 			pay := func() {
-				if err := submitters[way](t.Context(), c, numbered(1)[0]); err != nil {
-					t.Fatalf("%s: %v", way, err)
+				if err := way.submit(t.Context(), c, numbered(1)[0]); err != nil {
+					t.Fatalf("%s: %v", way.name, err)
 				}
 			}
 			for _, r := range []reply{slow, good} {
@@ -164,8 +175,8 @@ func TestFailoverAfterSlowResponses(t *testing.T) {
 			nodes.become(dead, good, good)
 			began := time.Now()
 			pay()
-			if took := time.Since(began); took != want {
-				t.Errorf("%s took %v, want %v", way, took, want)
+			if took := time.Since(began); took != way.want {
+				t.Errorf("%s took %v, want %v", way.name, took, way.want)
 			}
 		})
 	}

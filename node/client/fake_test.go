@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -91,6 +92,22 @@ func accept(w http.ResponseWriter, r *http.Request) {
 	}
 	tx := &block.Tx{Payload: []byte(req.Payload), Signature: req.Signature}
 	answer(w, 200, api.Receipt{Hash: tx.Hash(), Height: 7, Index: 2, BlockHash: block.Hash{5}})
+}
+
+// acceptAll is like accept, but also accepts batches.
+func acceptAll(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body) // accept reports a truncated body
+	var batch []api.TxRequest
+	if json.Unmarshal(body, &batch) != nil {
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		accept(w, r)
+		return
+	}
+	receipts := make([]api.Receipt, len(batch))
+	for i, req := range batch {
+		receipts[i] = api.Receipt{Hash: req.Tx().Hash(), Height: 7}
+	}
+	answer(w, 200, receipts)
 }
 
 // hang reads a request and then blocks, without responding, until the client disconnects.

@@ -107,7 +107,11 @@ type listCall struct {
 func (l *listCall) run(ctx context.Context) []Outcome {
 	// If every transaction in the batch is invalid, there is nothing to send.
 	if slices.ContainsFunc(l.list, func(s *submission) bool { return !s.final }) {
-		_, _ = anyNode(ctx, l.client, listWrite, l.attempt) // each submission has its own result
+		k := listWrite
+		if len(l.list) == 1 { // for example, a replica that forwards a single payment
+			k = write
+		}
+		_, _ = anyNode(ctx, l.client, k, l.attempt) // each submission has its own result
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
