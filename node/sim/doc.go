@@ -60,8 +60,7 @@
 //
 //   - `make sim` builds the nodes with a patched Go runtime (scripts/virtual), so that runs are deterministic. With
 //     the standard runtime the seed determines the faults but not the goroutine schedule, so reproducing a failure may
-//     take several attempts. Some seeds vary with either runtime, for example those that restore a backup. The cause
-//     is unknown; one suspect is the indexer's real file.
+//     take several attempts. The patches remove only the sources of non-determinism that we have found.
 //   - Computation takes no virtual time, so these tests say nothing about performance.
 //   - The database's log and directory fsyncs are never slow and never fail, because with the standard runtime virtual
 //     time stops while a goroutine waits for a mutex.
