@@ -73,7 +73,7 @@ func (n *timedNodes) wantAsked(t *testing.T, hosts ...string) {
 func warmClient(t *testing.T) (*client.Client, *timedNodes) {
 	t.Helper()
 	n := &timedNodes{}
-	n.become(reply{5 * ms, acceptAll}, reply{}, reply{})
+	n.become(reply{5 * ms, accept}, reply{}, reply{})
 	c, err := client.New([]string{"http://a", "http://b", "http://c"}, client.Options{HTTP: &http.Client{Transport: n}})
 	if err != nil {
 		t.Fatal(err)
@@ -145,7 +145,7 @@ func TestHedgedCalls(t *testing.T) {
 // Slow responses raise the hedging delay to 2.4 s. Once responses are fast again, a single transaction fails over after
 // a second. A batch still gets the full delay, because it may be much larger than the batches before it.
 func TestFailoverAfterSlowResponses(t *testing.T) {
-	dead, slow, good := reply{after: silent}, reply{1200 * ms, acceptAll}, reply{5 * ms, acceptAll}
+	dead, slow, good := reply{after: silent}, reply{1200 * ms, accept}, reply{5 * ms, accept}
 	batch := func(ctx context.Context, c *client.Client, _ *block.Tx) error {
 		return c.SubmitAll(ctx, numbered(2), api.WaitFinal)[0].Err
 	}

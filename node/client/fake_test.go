@@ -83,31 +83,35 @@ func refuseFor(status int, code api.Code, retryAfter int) http.HandlerFunc {
 	}
 }
 
-// accept responds to a submitted transaction with a receipt.
+// readSubmission parses the body of a submit request, which is a single transaction or a batch.
+func readSubmission(body io.Reader) (requests []api.TxRequest, isBatch bool, err error) {
+	text, err := io.ReadAll(body)
+	if err != nil {
+		return nil, false, err
+	}
+	if isBatch = bytes.HasPrefix(text, []byte("[")); !isBatch {
+		text = []byte("[" + string(text) + "]")
+	}
+	err = json.Unmarshal(text, &requests)
+	return requests, isBatch, err
+}
+
+// accept responds with a receipt for each submitted transaction.
 func accept(w http.ResponseWriter, r *http.Request) {
-	var req api.TxRequest
-	if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
+	requests, isBatch, err := readSubmission(r.Body)
+	if err != nil {
 		answer(w, 400, (&api.Error{Code: api.CodeMalformed, Message: err.Error()}).Body())
 		return
 	}
-	tx := &block.Tx{Payload: []byte(req.Payload), Signature: req.Signature}
-	answer(w, 200, api.Receipt{Hash: tx.Hash(), Height: 7, Index: 2, BlockHash: block.Hash{5}})
-}
-
-// acceptAll is like accept, but also accepts batches.
-func acceptAll(w http.ResponseWriter, r *http.Request) {
-	body, _ := io.ReadAll(r.Body) // accept reports a truncated body
-	var batch []api.TxRequest
-	if json.Unmarshal(body, &batch) != nil {
-		r.Body = io.NopCloser(bytes.NewReader(body))
-		accept(w, r)
+	receipts := make([]api.Receipt, len(requests))
+	for i, request := range requests {
+		receipts[i] = api.Receipt{Hash: request.Tx().Hash(), Height: 7, Index: 2, BlockHash: block.Hash{5}}
+	}
+	if isBatch {
+		answer(w, 200, receipts)
 		return
 	}
-	receipts := make([]api.Receipt, len(batch))
-	for i, req := range batch {
-		receipts[i] = api.Receipt{Hash: req.Tx().Hash(), Height: 7}
-	}
-	answer(w, 200, receipts)
+	answer(w, 200, receipts[0])
 }
 
 // hang reads a request and then blocks, without responding, until the client disconnects.

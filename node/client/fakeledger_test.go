@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"io"
@@ -125,15 +124,8 @@ func (l *fakeLedger) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func readTxs(body io.Reader) (txs []ledgerTx, isBatch bool, err error) {
-	text, err := io.ReadAll(body)
+	requests, isBatch, err := readSubmission(body)
 	if err != nil {
-		return nil, false, err
-	}
-	if isBatch = bytes.HasPrefix(text, []byte("[")); !isBatch {
-		text = []byte("[" + string(text) + "]")
-	}
-	var requests []api.TxRequest
-	if err := json.Unmarshal(text, &requests); err != nil {
 		return nil, false, err
 	}
 	for _, request := range requests {

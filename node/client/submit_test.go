@@ -1,11 +1,8 @@
 package client_test
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -31,16 +28,8 @@ type listNodes struct {
 }
 
 func (n *listNodes) RoundTrip(r *http.Request) (*http.Response, error) {
-	body, err := io.ReadAll(r.Body)
+	list, isBatch, err := readSubmission(r.Body)
 	if err != nil {
-		return nil, err
-	}
-	single := body[0] != '['
-	if single {
-		body = slices.Concat([]byte("["), body, []byte("]"))
-	}
-	var list []api.TxRequest
-	if err := json.NewDecoder(bytes.NewReader(body)).Decode(&list); err != nil {
 		return nil, err
 	}
 	w := httptest.NewRecorder()
@@ -68,10 +57,10 @@ func (n *listNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 	case <-r.Context().Done():
 		return nil, r.Context().Err()
 	}
-	if single {
-		answer(w, status, answers[0])
-	} else {
+	if isBatch {
 		answer(w, 200, answers)
+	} else {
+		answer(w, status, answers[0])
 	}
 	return w.Result(), nil
 }
