@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
@@ -177,6 +178,12 @@ func (b *Backend) SetCertificate(cert tls.Certificate) error {
 // catchup.CheckExecuted).
 func (b *Backend) CheckExecuted(h block.Height) error {
 	return catchup.CheckExecuted(b.base.Store, statesync.Pinned(b.base.cfg.Sync.Pin), h)
+}
+
+// PersistChain returns once all blocks that are final on this node are durable on its disk. A replica otherwise syncs
+// them in the background, so a crash can lose the latest ones. PersistChain fails if the store has failed or is closed.
+func (b *Backend) PersistChain() error {
+	return b.base.Store.Write(blockstore.Batch{}) // batches become durable in order
 }
 
 // Status returns the fields of api.Status that describe the local chain. st must be a final state.

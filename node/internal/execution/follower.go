@@ -69,7 +69,8 @@ func (f *Follower) Run(ctx context.Context) {
 
 // Add executes the next block and publishes it. The caller must have verified the block's signature. Add returns
 // chain.ErrNondeterministic if local execution produces a different result, and chain.ErrNoCode if this binary is too
-// old to execute the block. The write is not fsynced, because a block lost in a crash is simply fetched again.
+// old to execute the block. The write is not fsynced, because a block lost in a crash can be fetched again. Code that
+// takes an irreversible action based on a block must first make it durable (see base.Backend.PersistChain).
 func (f *Follower) Add(ctx context.Context, b block.Final) error {
 	h, hash := b.Block.Header.Height, b.Block.Hash()
 	if err := f.cfg.Trusted.Check(h, hash); err != nil {

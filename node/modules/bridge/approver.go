@@ -64,6 +64,10 @@ func (a *approver) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 	if len(wanted) == 0 {
 		return pause{poll: true}, nil
 	}
+	// A signature cannot be revoked, so the blocks that justify it must survive a crash (B6).
+	if err := a.chain.PersistChain(); err != nil {
+		return pause{}, fmt.Errorf("cannot approve withdrawals: %w", err)
+	}
 	for part := range slices.Chunk(wanted, approvalsAtOnce) {
 		m := ledger.ApproveMessage{Bridge: b.Name}
 		for i := range part {

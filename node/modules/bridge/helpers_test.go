@@ -48,6 +48,7 @@ type testEnv struct {
 
 	submitted  int
 	unexecuted error // the result of CheckExecuted
+	diskErr    error // the result of PersistChain
 
 	finality   string      // for new clients; empty selects the default
 	changeLink func(*Link) // if not nil, modifies the links of new roles
@@ -180,7 +181,7 @@ func (w *testEnv) clientOf(contract ethsig.Address, payer *ethsig.PrivateKey) *e
 	return c
 }
 
-// State, WaitHeight, ConsistentState, Ready, CheckExecuted and Withdrawals implement [Chain].
+// State, WaitHeight, ConsistentState, Ready, CheckExecuted, PersistChain and Withdrawals implement [Chain].
 func (w *testEnv) State() *chain.State { return w.st.State }
 
 func (w *testEnv) WaitHeight(ctx context.Context, h block.Height) (*chain.State, error) {
@@ -194,6 +195,8 @@ func (w *testEnv) WaitHeight(ctx context.Context, h block.Height) (*chain.State,
 func (w *testEnv) ConsistentState(context.Context) (*chain.State, error) { return w.st.State, nil }
 
 func (w *testEnv) CheckExecuted(block.Height) error { return w.unexecuted }
+
+func (w *testEnv) PersistChain() error { return w.diskErr }
 
 func (w *testEnv) Ready() error { return nil }
 

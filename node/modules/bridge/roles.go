@@ -31,6 +31,8 @@ type Chain interface {
 	// CheckExecuted returns nil if the node computed its state at height h by executing the blocks itself, starting
 	// from genesis or from a block that its operator trusts.
 	CheckExecuted(h block.Height) error
+	// PersistChain returns once all blocks that are final on the node are durable on its disk.
+	PersistChain() error
 	// WaitHeight blocks until the node has a final block at height h or above, and returns the resulting state.
 	WaitHeight(ctx context.Context, h block.Height) (*chain.State, error)
 }

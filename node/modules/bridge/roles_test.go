@@ -349,3 +349,28 @@ func TestLoopWaits(t *testing.T) {
 		}
 	})
 }
+
+// An approver signs a withdrawal only once the block that contains it is durable (B6).
+func TestApproverPersistsBeforeSigning(t *testing.T) {
+	w := newEnv(t)
+	w.deposit(ethsig.Address{}, 100)
+	w.settle(w.approvers...)
+	w.withdraw(w.user.Address(), "ETH", 5)
+	approver := w.role("approver", w.approvers[0])
+	approvals := func() int {
+		open, err := w.st.Withdrawal(testBridge, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(open.Approvals)
+	}
+
+	w.diskErr = errors.New("fsync failed")
+	if err := w.step(approver); !errors.Is(err, w.diskErr) || approvals() != 0 {
+		t.Fatalf("with a failing disk: %d approvals, error %v", approvals(), err)
+	}
+	w.diskErr = nil
+	if err := w.step(approver); err != nil || approvals() != 1 {
+		t.Fatalf("with a working disk: %d approvals, error %v", approvals(), err)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/api"
@@ -47,6 +48,10 @@ func TestRestoreWithTheApprovers(t *testing.T) {
 		var from []string
 		for _, n := range r.all[1:] {
 			r.awaitText(n, "/v1/accounts/"+accountOf(user).String(), `"ETH":"1000"`)
+			// `recover start` refuses a directory without blocks. A graceful shutdown flushes the deposit's block.
+			_, err := n.Terminate(r.Context(), time.Minute)
+			r.check(err)
+			r.start(r.honest, n)
 			from = append(from, "--from", n.Data)
 		}
 		r.loseProcessor(from...)

@@ -137,6 +137,7 @@ type approverNode struct {
 func (n *approverNode) Ready() error                     { return nil }
 func (n *approverNode) State() *chain.State              { return n.st.State }
 func (n *approverNode) CheckExecuted(block.Height) error { return n.unexecuted }
+func (n *approverNode) PersistChain() error              { return nil }
 
 func (n *approverNode) WaitHeight(ctx context.Context, _ block.Height) (*chain.State, error) {
 	<-ctx.Done()
