@@ -31,8 +31,9 @@ func TestPersistChain(t *testing.T) {
 			return err
 		}
 
+		// Let the background sync finish, so that the next one is not yet due.
 		w.pay()
-		time.Sleep(2 * time.Second) // let the background sync finish, so that the next one is not yet due
+		time.Sleep(2 * time.Second) //nolint:forbidigo // virtual time
 		paid := w.pay().Height
 		if _, err := r.WaitHeight(t.Context(), paid); err != nil {
 			t.Fatal(err)

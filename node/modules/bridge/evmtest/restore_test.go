@@ -48,7 +48,8 @@ func TestRestoreWithTheApprovers(t *testing.T) {
 		var from []string
 		for _, n := range r.all[1:] {
 			r.awaitText(n, "/v1/accounts/"+accountOf(user).String(), `"ETH":"1000"`)
-			// `recover start` refuses a directory without blocks. A graceful shutdown flushes the deposit's block.
+			// loseProcessor kills this node, which may lose its unsynced blocks, and `recover start` refuses a
+			// directory without blocks. Restart the node gracefully to flush the deposit's block.
 			_, err := n.Terminate(r.Context(), time.Minute)
 			r.check(err)
 			r.start(r.honest, n)
