@@ -372,7 +372,7 @@ func HealthyVoter(c *api.Cluster, id string) error {
 	case c.Members[i].Held:
 		return errors.New("it has left, and cannot vote until you run `baton member promote`")
 	}
-	if why := unfit(c.Members[i]); why != "" {
+	if why := unfit(c, c.Members[i]); why != "" {
 		return errors.New("it " + why)
 	}
 	if !c.Members[i].Voter {
@@ -462,7 +462,7 @@ func mayLose(c *api.Cluster, id string, quorum int, excusable ...api.Reason) err
 			m.Syncing = false
 		}
 		m.Problems = slices.DeleteFunc(slices.Clone(m.Problems), shared)
-		if why := cmp.Or(unfit(m), unlinked(c, m, id)); why != "" {
+		if why := cmp.Or(unfit(c, m), unlinked(c, m, id)); why != "" {
 			missing += "; " + Name(m.ID, m.Addr) + " " + why
 		} else {
 			working++
@@ -487,7 +487,7 @@ func unlinked(c *api.Cluster, m api.ClusterMember, stopped string) string {
 }
 
 // unfit returns the reason why a voter cannot be relied on to acknowledge the next block, or "" if it can.
-func unfit(m api.ClusterMember) string {
+func unfit(c *api.Cluster, m api.ClusterMember) string {
 	if !m.Alive || !Fresh(m) {
 		return "does not respond"
 	}
@@ -503,6 +503,19 @@ func unfit(m api.ClusterMember) string {
 		return "has just started"
 	case !m.Ready || m.Syncing:
 		return "has not caught up"
+	case lacksConfig(c, m):
+		// The leader reports a new configuration at once, but sends it only after its own fsync (PROTOCOL R14). If the
+		// leader stops in between, the others hold their election with the previous voters, who may lack a majority.
+		return "has not received the latest cluster configuration"
 	}
 	return ""
+}
+
+// lacksConfig reports whether m uses an older configuration than the node that produced c. It takes that node's version
+// from its report, which includes the term and is never older than the list of members in c.
+func lacksConfig(c *api.Cluster, m api.ClusterMember) bool {
+	return slices.ContainsFunc(c.Members, func(self api.ClusterMember) bool {
+		order := cmp.Or(cmp.Compare(m.ConfigTerm, self.ConfigTerm), cmp.Compare(m.ConfigVersion, self.ConfigVersion))
+		return self.ID == c.Node && order < 0
+	})
 }

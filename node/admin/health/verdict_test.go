@@ -131,6 +131,33 @@ func TestMayStop(t *testing.T) {
 	}
 }
 
+// The leader has promoted the third voter, but has not sent the new configuration yet. If it stopped now, the others
+// would still count two voters, and could not elect a leader.
+func TestMayStopDuringPromotion(t *testing.T) {
+	for _, test := range []struct {
+		name          string
+		term, version uint64 // the configuration of n3; the others have version 6 of term 2
+		refused       bool
+	}{
+		{"previous version", 2, 5, true},
+		{"higher version from a deposed leader", 1, 7, true},
+		{"same version", 2, 6, false},
+		{"later version", 2, 7, false},
+	} {
+		c := five()
+		c.Node, c.Members, c.Quorum = "n1", c.Members[:3], 2
+		for i := range c.Members {
+			c.Members[i].ConfigTerm, c.Members[i].ConfigVersion = 2, 6
+		}
+		c.Members[2].ConfigTerm, c.Members[2].ConfigVersion = test.term, test.version
+		for _, err := range []error{MayStop(c, "n1"), MayLoseData(c, "n1"), MayRemove(c, "n1"), HealthyVoter(c, "n3")} {
+			if (err != nil) != test.refused || err != nil && !strings.Contains(err.Error(), "latest cluster config") {
+				t.Errorf("%s: got %v, want refused = %t", test.name, err, test.refused)
+			}
+		}
+	}
+}
+
 // A chain's health depends on whether it makes progress. Both an idle chain and a busy chain are healthy.
 func TestProgress(t *testing.T) {
 	for want, change := range map[api.Reason]func(*Facts){
