@@ -276,6 +276,9 @@ func (p *Program) runHalted(cmd *cobra.Command, file string, parent *supervise.P
 	cfg.Logger = newLogger(cmd.ErrOrStderr(), files.Config.Log)
 	s, err := recovery.NewHaltedNode(cmd.Context(), cfg)
 	if err != nil {
+		if cmd.Context().Err() != nil {
+			return files, nil //nolint:nilerr // a shutdown that interrupts startup is not a failure
+		}
 		return nil, err
 	}
 	ended := make(chan error, 1)

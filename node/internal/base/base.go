@@ -314,21 +314,30 @@ func (b *Base) StartTasks(ctx context.Context) {
 // returns execution.ErrStateDamaged or the error of the component that failed. Either way, all components keep running
 // until Drain and Stop are called.
 func (b *Base) Run(ctx context.Context) error {
-	if err := b.serveReaders(ctx); err != nil {
-		return err
-	}
-	if b.cfg.Machine.Net == nil {
-		if err := b.admin.Start(ctx); err != nil {
-			return fmt.Errorf("admin socket: %w", err)
+	if err := b.startServers(ctx); err != nil {
+		if ctx.Err() != nil {
+			return nil //nolint:nilerr // a shutdown that interrupts startup is not a failure
 		}
-	}
-	if err := b.server.Start(ctx); err != nil {
-		return fmt.Errorf("api: %w", err)
+		return err
 	}
 	close(b.up)
 	b.cfg.Logger.Info().Str("api", b.Backend.APIAddr()).Uint64("height", uint64(b.Final.Height())).
 		Str("version", b.cfg.Version).Msg("node started")
 	return b.Wait(ctx)
+}
+
+// startServers starts the sync.listen listener, the admin socket and the API. Canceling ctx interrupts host name
+// lookups and the check for a stale admin socket.
+func (b *Base) startServers(ctx context.Context) error {
+	if err := b.serveReaders(ctx); err != nil {
+		return err
+	}
+	if b.cfg.Machine.Net == nil {
+		if err := b.admin.Start(ctx); err != nil {
+			return err
+		}
+	}
+	return b.server.Start(ctx)
 }
 
 // Wait blocks until ctx is canceled or a component fails, as Run does after starting the servers. A node that keeps
