@@ -66,6 +66,8 @@ kill_leader() {
 	kill -9 "$(grep -lsP "^PPid:\t${pids[leader]}\$" /proc/[0-9]*/status | cut -d/ -f3)"
 }
 eventually kill_leader
+# Wait for the supervisor to handle the crash. If it were stopped first, it would exit with the status of its worker.
+eventually grep -q 'the worker died' "$D"/log?
 pay
 
 # These commands connect to the other members while their own node is down.
