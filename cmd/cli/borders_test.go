@@ -1,7 +1,12 @@
 package cli
 
 import (
+	"bytes"
+	"encoding/json"
+	"os"
 	"os/exec"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -37,6 +42,44 @@ func TestModulesCanBeLeftOut(t *testing.T) {
 				if strings.HasPrefix(path, prefix) {
 					t.Errorf("%s links %s", pkg, path)
 				}
+			}
+		}
+	}
+}
+
+// The released binaries must not embed Go source or test data, parse Go, or link test helpers. cmd/baton includes every
+// module, so this also covers the binaries of applications. Third-party packages are exempt: dependencies of Pebble and
+// memberlist import go/build and go/format.
+func TestBinariesContainNoTestMaterial(t *testing.T) {
+	forbiddenImport := regexp.MustCompile(`^go/|^testing(/|$)|test(/|$)`)
+	forbiddenFile := regexp.MustCompile(`\.go$|[._]test\.|(^|/)testdata/`)
+	for _, dir := range []string{"../baton", "../validator"} {
+		if dir == "../validator" && testing.Short() {
+			continue // a separate module, whose dependencies would have to be downloaded
+		}
+		list := exec.CommandContext(t.Context(), "go", "list", "-deps", "-json=ImportPath,Dir,Imports,EmbedFiles")
+		list.Dir, list.Stderr = dir, t.Output()
+		out, err := list.Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for d := json.NewDecoder(bytes.NewReader(out)); d.More(); {
+			var pkg struct {
+				ImportPath, Dir     string
+				Imports, EmbedFiles []string
+			}
+			if err := d.Decode(&pkg); err != nil {
+				t.Fatal(err)
+			}
+			if !strings.HasPrefix(pkg.ImportPath, module) {
+				continue
+			}
+			_, _ = os.ReadDir(pkg.Dir) // makes the go test cache depend on the sources
+			if i := slices.IndexFunc(pkg.Imports, forbiddenImport.MatchString); i >= 0 {
+				t.Errorf("%s imports %s", pkg.ImportPath, pkg.Imports[i])
+			}
+			if i := slices.IndexFunc(pkg.EmbedFiles, forbiddenFile.MatchString); i >= 0 {
+				t.Errorf("%s embeds %s", pkg.ImportPath, pkg.EmbedFiles[i])
 			}
 		}
 	}

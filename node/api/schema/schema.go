@@ -81,14 +81,11 @@ type Set struct {
 	// Named holds the schemas that are referenced by name, such as structs and formatted strings like amounts.
 	Named map[string]*Schema
 
-	names    map[reflect.Type]string
-	comments map[string]string
+	names map[reflect.Type]string
 }
 
-// NewSet returns an empty set. comments is the result of [api.Comments], or nil.
-func NewSet(comments map[string]string) *Set {
-	return &Set{Named: map[string]*Schema{}, names: map[reflect.Type]string{}, comments: comments}
-}
+// NewSet returns an empty set.
+func NewSet() *Set { return &Set{Named: map[string]*Schema{}, names: map[reflect.Type]string{}} }
 
 // Define adds a named schema and returns a reference to it. If the name is already taken, a number is appended.
 func (s *Set) Define(name string, schema *Schema) *Schema {
@@ -122,17 +119,10 @@ func (s *Set) named(t reflect.Type) (ref, fresh *Schema) {
 	if known, ok := s.names[t]; ok {
 		return &Schema{Ref: known}, nil
 	}
-	fresh = &Schema{Description: s.comment(t, "")}
+	fresh = &Schema{Description: description(t, "")}
 	ref = s.Define(t.Name(), fresh)
 	s.names[t] = ref.Ref
 	return ref, fresh
-}
-
-func (s *Set) comment(t reflect.Type, field string) string {
-	if t.PkgPath() != reflect.TypeFor[api.Receipt]().PkgPath() {
-		return ""
-	}
-	return s.comments[strings.TrimSuffix(t.Name()+"."+field, ".")]
 }
 
 // textForm returns the schema for one of baton's types that is encoded as a formatted string, such as a hash or an
@@ -257,7 +247,7 @@ func (s *Set) field(f jsonField) *Schema {
 	default:
 		out = s.OrNull(f.Type)
 	}
-	out.Description = cmp.Or(f.Tag.Get("help"), s.comment(f.owner, f.Name))
+	out.Description = cmp.Or(f.Tag.Get("help"), description(f.owner, f.Name))
 	return out
 }
 

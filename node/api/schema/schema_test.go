@@ -40,7 +40,7 @@ type Tree struct {
 
 // A schema lists exactly the fields that encoding/json writes.
 func TestFieldsAreThoseOfJSON(t *testing.T) {
-	s := NewSet(nil)
+	s := NewSet()
 	example := s.Example(s.Of(reflect.TypeFor[Tree]())) // terminates, although the type is recursive
 	var all []string
 	for _, p := range s.Named["Tree"].Properties {

@@ -50,7 +50,7 @@ func TypeScript(d chain.Description, trust *Trust) (string, error) {
 		}
 		options = fmt.Sprintf("{ ...options, trust: options.trust ?? %s }", text)
 	}
-	s := NewSet(nil)
+	s := NewSet()
 	app := &Schema{Type: "object"}
 	messages := &Schema{}
 	queries := &Schema{}

@@ -36,15 +36,11 @@ func (s *Server) openAPI() (json.RawMessage, error) {
 	if c.text != nil && c.version == app.Version {
 		return c.text, nil
 	}
-	comments, err := api.Comments()
-	if err != nil {
-		return nil, err
-	}
 	routes := slices.DeleteFunc(slices.Clone(c.routes), func(r route) bool {
 		return !s.cfg.HasModules && (strings.HasPrefix(r.path, "/v1/bridges") ||
 			strings.HasPrefix(r.path, "/v1/approver"))
 	})
-	d := &document{set: schema.NewSet(comments), paths: map[string]object{}}
+	d := &document{set: schema.NewSet(), paths: map[string]object{}}
 	all, err := d.build(routes, app, s.backend.Status())
 	if err != nil {
 		return nil, err
