@@ -24,10 +24,10 @@ RACETEST = CGO_ENABLED=1 $(GOTEST) -race
 # By default, a process built with the race detector sleeps for a second before it exits. Disable that delay.
 export GORACE ?= atexit_sleep_ms=0
 
-# GOTEST wraps `go test` and prints a summary. It skips vet, because `make lint` and `make vet` run those checks. The
+# GOTEST runs `go test` under gotestsum. It skips vet, because `make lint` and `make vet` run those checks. The
 # tests spend much of their time waiting, so we run two packages per core.
 CORES  = $(shell getconf _NPROCESSORS_ONLN)
-GOTEST = $(CURDIR)/bin/gotest -vet=off -timeout 20m -p $(shell echo $$((2 * $(CORES))))
+GOTEST = $(CURDIR)/scripts/gotest.sh -vet=off -timeout 20m -p $(shell echo $$((2 * $(CORES))))
 # PKG selects the packages for `make test` and `make flake`.
 PKG ?= ./...
 # FAULTS lists the packages that contain mutation tests. MUTANTS contains the flags that build them with the overlay
@@ -50,7 +50,7 @@ run: build ## run the failover demo: start three nodes, kill the leader, and che
 build: ## build bin/baton
 	$(GO) build -ldflags '$(LDFLAGS)' -o bin/baton ./cmd/baton
 
-test: gotest ## run the quick tests, which need only Go (PKG=./node/internal/submit/...; TESTFLAGS=-race, -short=false)
+test: ## run the quick tests, which need only Go (PKG=./node/internal/submit/...; TESTFLAGS=-race, -short=false)
 	@$(GOTEST) -short $(TESTFLAGS) $(PKG)
 
 # golangci-lint does not support overlays, so we lint the mutation tests in a patched copy of the tree. The config's
@@ -70,7 +70,7 @@ fmt: ## format the code as the linters require
 	$(LINT) fmt $(LINTARGS) ./...
 
 ROUNDS ?= 3
-flake: gotest ## find flaky tests by running PKG in random order under CPU load (ROUNDS, SEED, TESTFLAGS)
+flake: ## find flaky tests by running PKG in random order under CPU load (ROUNDS, SEED, TESTFLAGS)
 	@ROUNDS='$(ROUNDS)' SEED='$(SEED)' scripts/flake.sh $(GOTEST) -short $(TESTFLAGS) $(PKG)
 
 PART ?= records guides ansible deb s3 evm validator browser systems chaos fuzz replay long-race
@@ -105,12 +105,12 @@ lab: ## start a cluster on three local lab machines with systemd, to rehearse op
 
 ##@ Other checks in .ci/run
 
-mutation-test: gotest mutants ## disable protocol rules one at a time, and check that the tests notice (FAULTS=<packages>)
+mutation-test: mutants ## disable protocol rules one at a time, and check that the tests notice (FAULTS=<packages>)
 	@$(GOTEST) $(MUTANTS) -run Mutation $(FAULTS)
 	@cd cmd/validator && $(GOTEST) -run Mutation ./signstate
 
 SIMPKGS := ./blockstore ./node/sim/protocol ./node/sim/judge ./node/sim/simulated ./raftify/raftifytest/...
-sim-test: gotest ## run the simulators with fixed seeds, the exhaustive election search and the storage crash tests
+sim-test: ## run the simulators with fixed seeds, the exhaustive election search and the storage crash tests
 	@$(GOTEST) $(SIMPKGS)
 	@$(GOTEST) ./node/sim -seeds 1-40
 	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -operator -seeds 1-40
@@ -235,14 +235,14 @@ clean: ## remove build output and clear the test cache
 
 # The remaining steps of .ci/run, which `make help` does not list.
 
-part-race: gotest
+part-race:
 	@scripts/setup.sh race
 	@$(RACETEST) -short ./...
 
 # LONGPKGS lists the packages whose tests -short skips or shortens, except for the packages that sim-test covers.
 LONGPKGS = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(SIMPKGS) ./node/sim),$(shell \
 	for dir in $$($(GO) list -f '{{.Dir}}' ./...); do grep -qs 'testing\.Short()' $$dir/*_test.go && echo $$dir; done))
-part-long: gotest
+part-long:
 	@scripts/setup.sh tools
 	@$(GOTEST) -count=1 $(LONGPKGS)
 	@cd scripts/lab && $(GOTEST) -count=1 -short .
@@ -253,29 +253,29 @@ part-short-chaos:
 # The steps of test-release. They use -count=1 because their tests build binaries from sources that Go's test cache does
 # not track.
 
-part-records: gotest
+part-records:
 	@$(GOTEST) -count=1 -run Records ./scripts/doctest -records
 
-part-guides: gotest
+part-guides:
 	@scripts/setup.sh lab
 	@cd scripts/lab && $(GOTEST) -count=1 -timeout 60m -skip TestGuide/ansible .
 
-part-ansible: gotest
+part-ansible:
 	@scripts/setup.sh lab ansible
 	cd scripts/ansible && ansible-lint --offline --strict --project-dir . *.yml roles/* </dev/null
 	@cd scripts/lab && $(GOTEST) -count=1 -timeout 60m -run TestGuide/ansible .
 
-part-deb: gotest
+part-deb:
 	@cd scripts/deb && $(GOTEST) -count=1 -timeout 60m ./...
 
-part-s3: gotest
+part-s3:
 	@cd node/modules/s3/s3test && $(GOTEST) -count=1 ./...
 
-part-evm: gotest
+part-evm:
 	@scripts/setup.sh npm
 	@cd node/modules/bridge/evmtest && $(GOTEST) -count=1 ./...
 
-part-validator: gotest
+part-validator:
 	@scripts/setup.sh systemd
 	@cd cmd/validator && $(GOTEST) -count=1 ./...
 	@cd scripts/bench && $(GOTEST) -count=1 .
@@ -289,7 +289,7 @@ PLATFORMS ?= linux/arm64 darwin/arm64 freebsd/amd64
 part-systems:
 	for p in $(PLATFORMS); do GOOS=$${p%/*} GOARCH=$${p#*/} $(GO) build ./cmd/baton ./raftify/example; done
 
-part-chaos: gotest
+part-chaos:
 	@scripts/setup.sh race
 	@cd scripts/chaos && $(RACETEST) -count=1 ./...
 	$(MAKE) chaos CHAOS=scripts/chaos/run.sh DURATION=3m CHAOSFLAGS='--short --injected'
@@ -308,7 +308,7 @@ part-replay:
 
 # These tests are CPU-bound under the race detector. Running more than one package per core would starve the tests that
 # start real clusters.
-part-long-race: gotest
+part-long-race:
 	@scripts/setup.sh race tools
 	@$(RACETEST) -count=1 -timeout 60m -p $(CORES) $(LONGPKGS) $(SIMPKGS) ./node/sim
 
@@ -329,9 +329,6 @@ night-operator night-attacker night-dated:
 	$(NODESIM) -run '^TestSimulation$$' -$(@:night-%=%) $(call tonight,100)
 
 # Helper binaries that other targets depend on.
-
-gotest:
-	@$(GO) build -o bin/gotest ./scripts/gotest
 
 market-build:
 	$(GO) build -o bin/market ./cmd/example/market

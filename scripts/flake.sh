@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Looks for flaky tests. Usage: ROUNDS=N [SEED=N] scripts/flake.sh bin/gotest FLAGS... PACKAGES...
+# Looks for flaky tests. Usage: ROUNDS=N [SEED=N] scripts/flake.sh scripts/gotest.sh FLAGS... PACKAGES...
 #
 # Each round runs all tests in random order while one busy loop per core competes for the CPU. The seed starts at SEED
 # and increases by one each round. A seed reproduces the order of the tests, but not their timing.
@@ -16,12 +16,13 @@ for ((i = $(getconf _NPROCESSORS_ONLN); i > 0; i--)); do
 done
 
 failed=0
+failures=''
 for ((seed = first; seed < first + ROUNDS; seed++)); do
 	echo "== round $((seed - first + 1)) of $ROUNDS, SEED=$seed"
-	"$gotest" -count=1 -shuffle=$seed "$@" | tee -a "$log" || failed=$((failed + 1))
+	"$gotest" -count=1 -shuffle=$seed "$@" | tee "$log" || failed=$((failed + 1))
+	failures+=$(awk -v seed=$seed 'sub(/^=== FAIL:/, "FAIL") {printf "\n%s SEED=%s", $0, seed}' "$log")
 done
 
-echo
-sed -n 's/^\(FAIL .*\) -shuffle=/\1 SEED=/p; t; /^FAIL .* (outside of its tests)/p' "$log"
+echo "$failures"
 echo "rounds: $((ROUNDS - failed)) passed, $failed failed"
 ((failed == 0 && ROUNDS > 0))

@@ -5,19 +5,22 @@
 #
 # Targets after --idle run in the background at the lowest priority, using spare CPU time, so they must not depend on
 # real time. Their output is printed last. The exit status is 1 unless all targets pass. With CI=true, a target fails if
-# it skips a test.
+# it skips a test, unless a flag such as -short requested the skip.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 dir=$(mktemp -d) || exit
 trap 'rm -rf "$dir"' EXIT
 trap 'exit 130' INT
 
-# run TARGET runs a target and adds its row to the table. A test runner reports "N passed, N failed, N skipped".
+# run TARGET runs a target and adds its row to the table. gotest.sh lists each test that could not run, and the other
+# test runners report "NAME: N passed, N failed, N skipped".
 run() {
 	local name=${1#part-} begun=$SECONDS result=passed skipped
 	echo "== $name"
 	make --no-print-directory "$1" 2>&1 | tee "$dir/$1.log" || result=FAILED
-	skipped=$(awk '/[0-9]+ passed, [0-9]+ failed, [0-9]+ skipped/ {sub(/ skipped.*/, ""); n += $NF} END {print n + 0}' "$dir/$1.log")
+	skipped=$(awk '/^=== SKIP: / {n++}
+		/^[^ ]+ [0-9]+ passed, [0-9]+ failed, [0-9]+ skipped/ {n += $6}
+		END {print n + 0}' "$dir/$1.log")
 	[[ $skipped == 0 || ${CI:-} != true ]] || result=FAILED
 	((skipped == 0)) || result+=", $skipped skipped"
 	row "$name" "$result" $((SECONDS - begun)) >>"$dir/table"
