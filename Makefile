@@ -73,7 +73,7 @@ ROUNDS ?= 3
 flake: ## find flaky tests by running PKG in random order under CPU load (ROUNDS, SEED, TESTFLAGS)
 	@ROUNDS='$(ROUNDS)' SEED='$(SEED)' scripts/flake.sh $(GOTEST) -short $(TESTFLAGS) $(PKG)
 
-PART ?= records guides ansible deb s3 evm validator browser systems chaos fuzz replay long-race
+PART ?= records guides ansible deb s3 evm validator browser systems chaos replay
 test-release: ## run the tests that .ci/run omits; needs root (PART=guides selects one; see .github/CONTRIBUTING.md)
 	@scripts/parts.sh $(addprefix part-,$(PART))
 
@@ -169,6 +169,12 @@ sim-nightly: ## run the simulators with seeds derived from the date (NIGHT=20261
 
 explore: ## visit every state of a bounded three-node election (TESTFLAGS=-deep takes hours and gigabytes of memory)
 	$(GO) test -timeout 0 -count=1 -run '^TestExplore$$' -v ./raftify/raftifytest/explore $(TESTFLAGS)
+
+# These tests are CPU-bound under the race detector. Running more than one package per core would starve the tests that
+# start real clusters.
+long-race: ## run the long tests under the race detector
+	@scripts/setup.sh race tools
+	@$(RACETEST) -count=1 -timeout 60m -p $(CORES) $(LONGPKGS) $(SIMPKGS) ./node/sim
 
 FUZZTIME ?= 30s
 fuzz: ## run every fuzz target (FUZZTIME=30s per target)
@@ -294,10 +300,6 @@ part-chaos:
 	@cd scripts/chaos && $(RACETEST) -count=1 ./...
 	$(MAKE) chaos CHAOS=scripts/chaos/run.sh DURATION=3m CHAOSFLAGS='--short --injected'
 
-# Limit fuzzing by the number of inputs instead of by time, so that slow machines test as much as fast ones.
-part-fuzz:
-	scripts/fuzz.sh 1000x
-
 # Run 300 seeds to get at least 200 traces. About a fifth of the seeds restore a stale data directory, which the
 # specification does not model, so they are not recorded.
 part-replay:
@@ -305,12 +307,6 @@ part-replay:
 	@rm -rf '$(PROOF)/release'
 	$(RECORD) -run '^TestRecordSeeds$$' -seeds 1-300 -record '$(PROOF)/release'
 	node scripts/proof/replay.js --first 200 '$(PROOF)/release'
-
-# These tests are CPU-bound under the race detector. Running more than one package per core would starve the tests that
-# start real clusters.
-part-long-race:
-	@scripts/setup.sh race tools
-	@$(RACETEST) -count=1 -timeout 60m -p $(CORES) $(LONGPKGS) $(SIMPKGS) ./node/sim
 
 # The steps of sim-nightly. $(call tonight,N) selects the night's first N seeds, unless COUNT overrides N.
 

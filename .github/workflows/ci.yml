@@ -13,7 +13,25 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
+  list:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      steps: ${{ steps.list.outputs.steps }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        shell: bash # enables pipefail
+        run: .ci/run --list | jq -Rnr '"steps=\([inputs])"' >>"$GITHUB_OUTPUT"
+
   ci:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.list.outputs.steps) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # Use a privileged Debian container, because the tests install Debian packages and create namespaces as root.
@@ -26,4 +44,6 @@ jobs:
           fetch-depth: 0 # fetch the full history, because TestNeighbouringReleases builds an older commit
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - run: .ci/run "$STEP"
+        env:
+          STEP: ${{ matrix.step }}

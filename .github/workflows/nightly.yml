@@ -9,7 +9,11 @@ permissions:
   contents: read
 
 jobs:
-  test-release:
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [make test-release, .ci/run long-race]
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     # Use a privileged Debian container, because the tests install Debian packages and create namespaces as root.
@@ -25,7 +29,7 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 22
-      - run: make test-release
+      - run: ${{ matrix.command }}
 
   # Each failed seed prints the command that reproduces it.
   new-seeds:
