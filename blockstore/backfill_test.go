@@ -34,8 +34,8 @@ func (l *ledger) prependAll(s *Store) error {
 // checkPrepended checks that the store contains every block from base upward, and no older blocks.
 func (l *ledger) checkPrepended(tb testing.TB, s *Store, base int) {
 	tb.Helper()
-	if int(s.Base()) != base || s.ReceiptBase() != s.Base() {
-		tb.Fatalf("base %d, receipts %d, want %d", s.Base(), s.ReceiptBase(), base)
+	if int(s.Base()) != base {
+		tb.Fatalf("base %d, want %d", s.Base(), base)
 	}
 	for h, b := range l.blocks[:int(s.Committed().Height)+1] {
 		f, err := s.Final(b.Header.Height)
@@ -90,21 +90,15 @@ func TestPrependBlocks(t *testing.T) {
 	audit(t, fs, s)
 	s = mustOpen(t, fs)
 	l.checkPrepended(t, s, 30)
-	// Backfilling is not possible once retention has deleted blocks but kept their receipts.
+	// Pruned blocks can be added again.
 	if err := l.run(t.Context(), s, func() {}); err != nil {
 		t.Fatal(err)
 	}
-	for more := true; more; {
-		var err error
-		if more, err = s.PruneBlocks(35, 32); err != nil {
-			t.Fatal(err)
-		}
+	l.checkPrepended(t, s, 42)
+	if err := l.prependAll(s); err != nil {
+		t.Fatal(err)
 	}
-	if s.Base() != s.ReceiptBase() {
-		if err := s.PrependBlocks(l.finals(int(s.Base())-1, int(s.Base())-1)); !errors.Is(err, ErrNotParent) {
-			t.Errorf("with receipts below: %v", err)
-		}
-	}
+	l.checkPrepended(t, s, 1)
 	audit(t, fs, s)
 }
 
@@ -190,16 +184,16 @@ func TestCrashInPrependBlocks(t *testing.T) {
 // prependWithEvents backfills all older blocks, three at a time, followed by their events. Every block has events.
 func (l *ledger) prependWithEvents(s *Store) error {
 	for {
-		below, _, err := s.MissingEvents()
+		gap, _, err := s.MissingEvents()
 		base := int(s.Base())
 		switch {
 		case err != nil:
-		case below > 0:
+		case gap.Last > 0:
 			var events []*block.Events
-			for h := below - 1; h >= s.Base(); h-- {
+			for h := gap.Last; h >= gap.First; h-- {
 				events = append(events, eventsAt(h))
 			}
-			err = s.PrependEvents(below, events)
+			err = s.PrependEvents(gap.Last+1, events)
 		case base > 1:
 			err = s.PrependBlocks(l.finals(max(base-3, 1), base-1))
 		default:
@@ -215,10 +209,7 @@ func (l *ledger) prependWithEvents(s *Store) error {
 // It returns the history base.
 func checkOldEvents(t *testing.T, s *Store, installed block.Height) block.Height {
 	t.Helper()
-	lowest, err := s.HistoryBase()
-	if err != nil {
-		t.Fatal(err)
-	}
+	lowest := s.HistoryBase()
 	for h := lowest; h <= installed; h++ {
 		if e, err := s.Events(h); err != nil || e == nil {
 			t.Fatalf("block %d has no events, though the history begins at %d: %v", h, lowest, err)

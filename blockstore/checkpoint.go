@@ -23,16 +23,15 @@ const (
 // backgroundWrite holds changes made by checkpoints, pruning, repairs and snapshots. These changes never move the tip
 // of the chain.
 type backgroundWrite struct {
-	clear       [][2][]byte // key ranges, deleted first
-	set         []pair
-	del         [][]byte
-	base        *bases
-	extendsDown bool // older blocks were backfilled, so the base decreases
-	checkpoint  *Checkpoint
-	imported    *ImportState
-	uncommit    *Commit // lowers the commit height; see Store.Uncommit
-	resetState  bool    // drop the checkpoints after resetTo
-	resetTo     *Checkpoint
+	clear      [][2][]byte // key ranges, deleted first
+	set        []pair
+	del        [][]byte
+	history    *history // derived from the published history while holding Store.maintenance
+	checkpoint *Checkpoint
+	imported   *ImportState
+	uncommit   *Commit // lowers the commit height; see Store.Uncommit
+	resetState bool    // drop the checkpoints after resetTo
+	resetTo    *Checkpoint
 }
 
 type pair struct{ key, value []byte }
@@ -65,8 +64,8 @@ func (g *group) applyBackground(w *backgroundWrite) error {
 	for _, key := range w.del {
 		g.delete(key)
 	}
-	if w.base != nil {
-		g.setBase(*w.base, w.extendsDown)
+	if w.history != nil {
+		g.setHistory(*w.history)
 	}
 	if w.resetState {
 		g.resetState(w.resetTo)

@@ -141,7 +141,7 @@ func pruneAll(s *Store, top block.Height) error {
 	}
 	for more := true; more; {
 		var err error
-		if more, err = s.PruneBlocks(max(top, 8)-8, max(top, 14)-14); err != nil {
+		if more, err = s.PruneBlocks(max(top, 8) - 8); err != nil {
 			return err
 		}
 	}
@@ -176,8 +176,8 @@ func (l *ledger) check(tb testing.TB, s *Store) {
 		}
 		for _, tx := range l.blocks[h].Txs {
 			_, _, ok, err := s.Lookup(tx.Hash())
-			if want := h >= s.ReceiptBase() && h <= s.Committed().Height; err != nil || ok != want {
-				tb.Fatalf("receipt at %d, base %d: %t %v", h, s.ReceiptBase(), ok, err)
+			if want := h >= s.Base() && h <= s.Committed().Height; err != nil || ok != want {
+				tb.Fatalf("receipt at %d, base %d: %t %v", h, s.Base(), ok, err)
 			}
 		}
 	}
@@ -207,8 +207,8 @@ func TestCheckpointsAndPruning(t *testing.T) {
 	if err != nil || len(all) != 2 || all[0].Height != 55 || all[1].Height != 60 || all[1].Seq != uint64(n) {
 		t.Fatalf("%d made, left are %+v, %v", n, all, err)
 	}
-	if s.Base() != 52 || s.ReceiptBase() != 46 {
-		t.Errorf("blocks from %d, receipts from %d", s.Base(), s.ReceiptBase())
+	if s.Base() != 52 {
+		t.Errorf("blocks from %d", s.Base())
 	}
 	l.check(t, s)
 	rep := audit(t, fs, s)
@@ -217,8 +217,8 @@ func TestCheckpointsAndPruning(t *testing.T) {
 	}
 	s = mustOpen(t, fs)
 	l.check(t, s)
-	if s.Base() != 52 || s.ReceiptBase() != 46 {
-		t.Errorf("after a restart: blocks from %d, receipts from %d", s.Base(), s.ReceiptBase())
+	if s.Base() != 52 {
+		t.Errorf("after a restart: blocks from %d", s.Base())
 	}
 }
 

@@ -15,15 +15,15 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// history records the store's contents after each batch of the script. Index 0 is the empty store.
-type history struct {
+// scriptHistory records the store's contents after each batch of the script. Index 0 is the empty store.
+type scriptHistory struct {
 	marks  []chainPosition
 	chains [][]block.Hash
 }
 
-func newHistory(t *testing.T) *history {
+func newHistory(t *testing.T) *scriptHistory {
 	t.Helper()
-	h := &history{}
+	h := &scriptHistory{}
 	s := mustOpen(t, vfs.NewMem())
 	note := func() {
 		var m chainPosition
@@ -55,7 +55,7 @@ func newHistory(t *testing.T) *history {
 //     block of the chain is readable, is reported as corrupt, or lies above a tip that the store knows to be too low.
 //
 // checkDamaged returns a description of the outcome, or an error if acknowledged data was silently lost.
-func (h *history) checkDamaged(t *testing.T, disk vfs.FS, acked int) (outcome string, broken error) {
+func (h *scriptHistory) checkDamaged(t *testing.T, disk vfs.FS, acked int) (outcome string, broken error) {
 	t.Helper()
 	s, err := Open(testOptions(disk))
 	if err != nil {

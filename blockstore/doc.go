@@ -9,6 +9,8 @@
 //     durable.
 //   - A batch without NoSync is acknowledged, by calling done(nil), only after the fdatasync that covers it.
 //   - After the first failed write or fsync, the store stops writing and acknowledges nothing more (R24).
+//   - A signed block, with its receipts and events, is deleted only by [Store.PruneBlocks] or by an install that sets
+//     [SnapshotInstall.DiscardHistory].
 //   - The store never truncates or repairs data silently. It reports inconsistent data as a [*CorruptionError].
 //
 // # The write path
@@ -41,11 +43,10 @@
 //	o u64 seq || u32 chunk -> ascending ids of the nodes that checkpoint seq retired, as uvarint deltas
 //	e height     -> events of the block (package block), if any
 //	w height     -> write set of the block (package chain), only above the second-latest checkpoint
-//	x height     -> timestamp of a pruned block, and the hashes of its transactions
 //	minstalled   -> height of the latest installed snapshot
 //	mtrusted     -> height up to which the operator trusts the chain
-//	mevents      -> first height of the contiguous range of events
-//	mbase        -> first height with blocks || first height with receipts
+//	mbase        -> base height || u32 n || n detached ranges (first || last || hash of the last block) ||
+//	                ranges (first || last) whose events are missing; see history.go
 //	mformat      -> u64 format version
 //	melection    -> opaque
 //	mcommit      -> height || hash || cterm || from

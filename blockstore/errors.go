@@ -14,7 +14,8 @@ var (
 	ErrSuperseded = errors.New("a newer state is stored")
 	// ErrNotFound is returned when the store has no such block, signature, state node or record.
 	ErrNotFound = errors.New("not in the store")
-	// ErrPruned is returned for a block that was deleted under the retention policy. It wraps ErrNotFound.
+	// ErrPruned is returned for a block below [Store.Base], which was pruned or awaits the backfill. It wraps
+	// ErrNotFound.
 	ErrPruned = fmt.Errorf("pruned: %w", ErrNotFound)
 	// ErrNotFinal is returned when a block is not committed or not signed yet.
 	ErrNotFinal = errors.New("not final")

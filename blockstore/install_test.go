@@ -97,7 +97,7 @@ var backgroundOperations = map[string]struct {
 		return err
 	}, ErrSuperseded},
 	"prune states": {func(s *queuedInstall) error { _, err := s.PruneState(1, 39); return err }, nil},
-	"prune blocks": {func(s *queuedInstall) error { _, err := s.PruneBlocks(39, 39); return err }, nil},
+	"prune blocks": {func(s *queuedInstall) error { _, err := s.PruneBlocks(39); return err }, nil},
 	"repair": {func(s *queuedInstall) error {
 		b := s.l.blocks[30]
 		return s.RepairBlock(block.Final{Block: b, Signature: block.Sign(testKey, b.Hash())}, b.Hash())
@@ -154,7 +154,7 @@ func (s *queuedInstall) checkInstalled(t *testing.T) {
 	}
 }
 
-// The old blocks disappear from the database before the install is durable. During that window, readers must report
+// The old blocks are detached before the install is durable. During that window, readers must report
 // them as pruned, not as corrupt or unknown.
 func TestReadsDuringInstall(t *testing.T) {
 	s := beginInstall(t)
@@ -183,7 +183,7 @@ func (s *queuedInstall) wrongReads() (bad []error) {
 			}
 		}
 		for _, tx := range b.Txs {
-			if _, _, ok, err := s.Lookup(tx.Hash()); err != nil || !ok && s.ReceiptBase() <= h {
+			if _, _, ok, err := s.Lookup(tx.Hash()); err != nil || !ok && s.Base() <= h {
 				bad = append(bad, errors.Join(errors.New("a transaction is unknown, and its receipt not pruned"), err))
 			}
 		}

@@ -2,20 +2,23 @@ package blockstore
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// SnapshotInstall replaces the chain with a single committed and signed block, whose state was written by a
-// [SnapshotWriter]. Obtain it from [SnapshotWriter.Finish], and apply it by setting [Batch.Install].
+// SnapshotInstall advances the chain to a committed and signed block, whose state was written by a [SnapshotWriter].
+// Obtain it from [SnapshotWriter.Finish], and apply it by setting [Batch.Install].
 //
-// The install is atomic. It deletes the chain above genesis, writes the block with its signature, certificate and
-// state checkpoint, and updates the base, the commit height and the position. The block must be above the previous
-// commit height. Afterwards the store looks as if the older blocks had been pruned; [Store.PrependBlocks] can backfill
-// them.
+// The install is atomic. It deletes the unsigned blocks, writes the new block with its signature, certificate and state
+// checkpoint, and updates the base, the commit height and the position. The block must be above the previous commit
+// height. The signed blocks are kept with their receipts and events, because no other node may have them. They remain
+// hidden as a detached range (see [Store.Detached]) until [Store.PrependBlocks] has filled the gap.
 type SnapshotInstall struct {
 	// Final is the block with its verified signature and the term of its commit certificate (0 if there is none).
 	Final block.Final
+	// DiscardHistory also deletes the signed blocks. It is only for commands with which an operator replaces a chain.
+	DiscardHistory bool
 
 	writer     *SnapshotWriter
 	checkpoint Checkpoint
@@ -39,35 +42,27 @@ func (si *SnapshotInstall) queued(done func(error)) func(error) {
 	}
 }
 
-// install replaces the chain above genesis with the snapshot's block.
+// install makes the snapshot's block the tip of the chain.
 func (g *group) install(si *SnapshotInstall) error {
 	b := si.Final.Block
 	h, hash := b.Header.Height, b.Hash()
 	invariant(g.next.hasGenesis, "install of %d in an empty store", h)
 	invariant(h > g.next.commit.Height, "I12: install of %d, the commit is at %d", h, g.next.commit.Height)
-	genesis, err := g.hashAt(0)
+	makeRoom := g.detachChain
+	if si.DiscardHistory {
+		makeRoom = g.discardChain
+	}
+	hi, err := makeRoom()
 	if err != nil {
 		return fmt.Errorf("install snapshot: %w", err)
 	}
-	// Range deletions remove the whole old chain, regardless of which heights are currently stored.
-	for _, r := range [][2][]byte{
-		{heightKey(spaceBlock, 1), {spaceBlock + 1}},
-		{heightKey(spaceHash, 1), {spaceHash + 1}},
-		{{spaceHeight}, {spaceHeight + 1}},
-		{{spaceSignature}, {spaceSignature + 1}},
-		{{spaceCTerm}, {spaceCTerm + 1}},
-		{{spaceTx}, {spaceTx + 1}},
-		{{spaceTxs}, {spaceTxs + 1}},
-		{{spaceEvents}, {spaceEvents + 1}},
-		{{spaceWriteSet}, {spaceWriteSet + 1}},
-	} {
-		g.deleteRange(r[0], r[1])
-	}
-	g.set(hashKey(spaceHeight, genesis), encodeUint64(0))
+	hi.addEventGap(Range{hi.gapStart(), h}) // includes h, which this node has not executed either
+	hi.moveBase(b)
+	g.deleteRange([]byte{spaceWriteSet}, []byte{spaceWriteSet + 1})
 	clear(g.appended)
 	g.cut, g.installed = nil, true
 	g.next.position.height, g.next.position.tip = h-1, b.Header.Parent
-	// No blocks are stored between genesis and h. Pretend that h-1 is committed, so that g.commit starts at h.
+	// Pretend that h-1 is committed, so that g.commit starts at h.
 	g.next.commit = Commit{Height: h - 1, Hash: b.Header.Parent}
 	g.append(b)
 	if err := g.commit(Commit{Height: h, Hash: hash, CTerm: si.Final.CTerm, From: h}); err != nil {
@@ -76,7 +71,6 @@ func (g *group) install(si *SnapshotInstall) error {
 	if err := g.sign([]Signed{{Height: h, Hash: hash, Signature: si.Final.Signature}}); err != nil {
 		return err
 	}
-	g.set([]byte(metaEvents), encodeUint64(uint64(h+1)))
 	g.set([]byte(metaInstalled), encodeUint64(uint64(h)))
 	if err := g.applyBackground(si.state); err != nil {
 		return err
@@ -84,8 +78,62 @@ func (g *group) install(si *SnapshotInstall) error {
 	if err := g.checkpoint(si.checkpoint); err != nil {
 		return err
 	}
-	g.setBase(bases{blocks: h, receipts: h}, false)
+	g.setHistory(hi)
 	return nil
+}
+
+// detachChain deletes the unsigned blocks, and returns a history in which the signed blocks form a detached range.
+func (g *group) detachChain() (history, error) {
+	hi, signed := g.next.history, g.next.signer
+	first := max(hi.base, 1)
+	if signed.height >= first {
+		hi.detached = append(slices.Clip(hi.detached), detachedRange{Range{first, signed.height}, signed.hash})
+	}
+	unsigned := max(signed.height+1, first)
+	for h := unsigned; h <= g.next.position.height; h++ {
+		b, err := g.blockAt(h)
+		if IsDamage(err) {
+			continue // reads ignore the leftover index entries, and the backfill overwrites them
+		}
+		if err != nil {
+			return hi, err
+		}
+		g.delete(hashKey(spaceHeight, b.Hash()))
+		if h <= g.next.commit.Height {
+			for _, tx := range b.Txs {
+				g.delete(hashKey(spaceTx, tx.Hash()))
+			}
+		}
+	}
+	if tail := g.next.missingTail; tail != nil {
+		for _, r := range tail.replacedIndex {
+			if r.height >= unsigned {
+				g.delete(hashKey(spaceHeight, r.hash))
+			}
+		}
+	}
+	g.deleteFrom(unsigned)
+	return hi, nil
+}
+
+// discardChain deletes all blocks except genesis, and returns an empty history.
+func (g *group) discardChain() (history, error) {
+	genesis, err := g.hashAt(0)
+	if err != nil {
+		return history{}, err
+	}
+	g.deleteFrom(1)
+	g.deleteRange([]byte{spaceTx}, []byte{spaceTx + 1})
+	g.deleteRange([]byte{spaceHeight}, []byte{spaceHeight + 1})
+	g.set(hashKey(spaceHeight, genesis), encodeUint64(0))
+	return history{}, nil
+}
+
+// deleteFrom deletes the records in blockSpaces from height h upward.
+func (g *group) deleteFrom(h block.Height) {
+	for _, space := range blockSpaces {
+		g.deleteRange(heightKey(space, h), []byte{space + 1})
+	}
 }
 
 // UntrustedSnapshot returns the height of the latest installed snapshot, or 0 if no snapshot was installed above the

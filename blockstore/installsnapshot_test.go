@@ -124,8 +124,8 @@ func (l *ledger) checkInstalledAt(tb testing.TB, s *Store, h int, synced uint64)
 		!block.VerifySignature(testPub(), b.Hash(), f.Signature) {
 		tb.Fatalf("final %+v %v", f, err)
 	}
-	if s.Base() != b.Header.Height || s.ReceiptBase() != b.Header.Height {
-		tb.Fatalf("base %d, %d", s.Base(), s.ReceiptBase())
+	if s.Base() != b.Header.Height {
+		tb.Fatalf("base %d", s.Base())
 	}
 	if g, err := s.Block(0); err != nil || g.Hash() != l.blocks[0].Hash() {
 		tb.Fatalf("genesis: %v", err)
@@ -390,7 +390,7 @@ func (l *ledger) runBackground(s *Store) error {
 		!errors.Is(err, ErrSuperseded) {
 		return err
 	}
-	if _, err := s.PruneBlocks(9, 9); err != nil {
+	if _, err := s.PruneBlocks(9); err != nil {
 		return err
 	}
 	b := l.blocks[14]

@@ -27,8 +27,7 @@ func FuzzRecords(f *testing.F) {
 	f.Add(txRef{height: 1, index: 2}.encode())
 	f.Add(encodeUint64(7))
 	f.Add(encodeIDs([]merkle.NodeID{1, 5, 300, 1 << 40}))
-	f.Add(prunedBlock{7, []block.Hash{{1}, {2}}}.encode())
-	f.Add(bases{blocks: 5, receipts: 2}.encode())
+	f.Add((&history{base: 9, detached: []detachedRange{{Range{2, 5}, b.Hash()}}, eventGaps: []Range{{6, 9}}}).encode())
 	f.Add(encodeBlock(b))
 	f.Fuzz(func(t *testing.T, rec []byte) {
 		same := func(name string, enc []byte, err error) {
@@ -56,10 +55,8 @@ func FuzzRecords(f *testing.F) {
 		same("txRef", x.encode(), err)
 		ids, err := decodeIDs(rec)
 		same("ids", encodeIDs(ids), err)
-		pruned, err := decodePrunedBlock(rec)
-		same("pruned block", pruned.encode(), err)
-		base, err := decodeBases(rec)
-		same("bases", base.encode(), err)
+		hi, err := decodeHistory(rec)
+		same("history", hi.encode(), err)
 		n, err := decodeUint64(rec)
 		same("uint64", encodeUint64(n), err)
 		h, err := decodeHash(rec)

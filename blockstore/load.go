@@ -90,7 +90,7 @@ func loadSummary(db database) (*summary, error) {
 		decodeCheckpoint); err != nil {
 		return nil, err
 	}
-	if st.base, _, err = optional(db, "load base", metaBase, decodeBases); err != nil {
+	if st.history, _, err = optional(db, "load base", metaBase, decodeHistory); err != nil {
 		return nil, err
 	}
 	if st.imported, _, err = optional(db, "load import", metaImport, decodeImport); err != nil {

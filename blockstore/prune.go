@@ -9,8 +9,12 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// pruneBytes is roughly how many bytes one call to PruneBlocks processes.
-const pruneBytes = 1 << 20
+const (
+	// pruneBytes is roughly how many bytes one call to PruneBlocks processes.
+	pruneBytes = 1 << 20
+	// deletionBytes is roughly how many bytes the deletion of one key adds to a batch.
+	deletionBytes = 35
+)
 
 // PruneState performs one step of deleting old checkpoints, and reports whether more work remains. It always retains
 // the latest keep checkpoints (at least 1), all checkpoints above height from, and the latest checkpoint at or below
@@ -75,104 +79,125 @@ func (s *Store) retiredUpTo(seq uint64) (key, ids []byte, err error) {
 	return key, ids, it.Error()
 }
 
-// PruneBlocks performs one step of deleting old blocks and receipts, and reports whether more work remains. The
-// arguments are the lowest heights to retain; receipts is capped at blocks.
+// PruneBlocks performs one step of deleting the blocks below the given height, and reports whether more work remains.
+// It deletes the oldest blocks first, including detached blocks.
 //
-// A block is deleted along with its signature and commit certificate. Its hash, its transaction hashes and its events
-// are retained as long as its receipts. Genesis is never deleted. Neither are the blocks at or above the latest
-// checkpoint, because a restart needs them to rebuild the current state.
+// A block is deleted along with its signature, commit certificate, receipts and events. Genesis is never deleted.
+// Neither are the blocks at or above the latest checkpoint, because a restart needs them to rebuild the current state.
 //
 // Each step writes one batch without an fsync, and pruning can be interrupted at any point.
-func (s *Store) PruneBlocks(blocks, receipts block.Height) (more bool, err error) {
+func (s *Store) PruneBlocks(below block.Height) (more bool, err error) {
 	s.maintenance.Lock()
 	defer s.maintenance.Unlock()
 	st := s.summary.Load()
-	blocks = min(blocks, st.checkpoint.Height, st.commit.Height)
-	if more, err = s.pruneBlocks(st.base, bases{blocks, min(blocks, receipts)}); err != nil {
+	if more, err = s.pruneBlocks(st.history, min(below, st.checkpoint.Height, st.commit.Height)); err != nil {
 		return false, fmt.Errorf("prune blocks: %w", err)
 	}
 	return more, nil
 }
 
-// ReceiptsSince returns the lowest height to retain in order to keep all receipts from timeMs (Unix milliseconds)
-// onward. Receipts are only deleted for blocks that have already been pruned, so the result never exceeds the height
-// of the oldest stored block after genesis.
-func (s *Store) ReceiptsSince(timeMs int64) (block.Height, error) {
-	s.maintenance.Lock()
-	defer s.maintenance.Unlock()
-	base := s.summary.Load().base
-	low := max(base.receipts, 1)
-	for high := base.blocks; low < high; { // binary search: block timestamps never decrease
-		h := low + (high-low)/2
-		pruned, err := read(s.db, "read pruned block", heightKey(spaceTxs, h), decodePrunedBlock)
-		switch {
-		case err != nil:
-			return 0, missingAsDamage(h, err)
-		case pruned.timeMs < timeMs:
-			low = h + 1
-		default:
-			high = h
-		}
+func (s *Store) pruneBlocks(hi history, below block.Height) (bool, error) {
+	h, indexKeys := max(hi.base, 1), s.indexKeys
+	if len(hi.detached) > 0 {
+		h, indexKeys = hi.detached[0].First, s.detachedIndexKeys
+		below = min(below, hi.detached[0].Last+1)
 	}
-	return low, nil
-}
-
-func (s *Store) pruneBlocks(from, to bases) (bool, error) {
-	w := &backgroundWrite{}
-	size := 0
-	next := from
-	for next.blocks = max(next.blocks, 1); next.blocks < to.blocks && size < pruneBytes; next.blocks++ {
-		b, err := s.storedBlock(next.blocks)
+	if h >= below {
+		return false, nil
+	}
+	w := &backgroundWrite{history: &hi}
+	for size := 0; h < below && size < pruneBytes; h++ {
+		keys, blockBytes, err := indexKeys(h)
 		if err != nil {
 			return false, err
 		}
-		h, hash := next.blocks, b.Hash()
-		w.del = append(w.del, heightKey(spaceBlock, h), hashKey(spaceHeight, hash), heightKey(spaceSignature, h),
-			heightKey(spaceCTerm, h))
-		hashes := make([]block.Hash, 0, len(b.Txs))
-		for _, tx := range b.Txs {
-			hashes = append(hashes, tx.Hash())
+		for _, space := range blockSpaces {
+			keys = append(keys, heightKey(space, h))
 		}
-		w.set = append(w.set, pair{heightKey(spaceTxs, h), prunedBlock{b.Header.TimeMs, hashes}.encode()})
-		size += b.Size() + 200
+		w.del = append(w.del, keys...)
+		size += blockBytes + len(keys)*deletionBytes
 	}
-	// Delete receipts only in a step that prunes no blocks, because doing so reads the transaction lists that earlier
-	// steps wrote.
-	if len(w.set) == 0 {
-		next.blocks = from.blocks
-		for next.receipts = max(next.receipts, 1); next.receipts < min(to.receipts, from.blocks) &&
-			size < pruneBytes; next.receipts++ {
-			h := next.receipts
-			pruned, err := read(s.db, "read pruned transactions", heightKey(spaceTxs, h), decodePrunedBlock)
-			if err != nil {
-				return false, missingAsDamage(h, err)
-			}
-			w.del = append(w.del, heightKey(spaceTxs, h), heightKey(spaceHash, h), heightKey(spaceEvents, h))
-			for _, hash := range pruned.txs {
-				w.del = append(w.del, hashKey(spaceTx, hash))
-			}
-			size += 300*len(pruned.txs) + 200
-		}
-	}
-	if len(w.del) == 0 {
-		return false, nil
-	}
-	w.base = &next
+	hi.dropBelow(h)
 	return true, s.writeBackground(w, false)
 }
 
-func (g *group) setBase(b bases, lower bool) {
-	old := g.next.base
-	if lower {
-		invariant(b.blocks < old.blocks && b.receipts == b.blocks &&
-			old.receipts == old.blocks, "base %+v extended down from %+v", b, old)
-	} else {
-		invariant(b.blocks >= old.blocks && b.receipts >= old.receipts && b.receipts <= max(b.blocks, 1),
-			"base %+v after %+v", b, old)
+// indexKeys returns the keys of the index entries for block h and its transactions, and the block's size in bytes.
+func (s *Store) indexKeys(h block.Height) (keys [][]byte, size int, err error) {
+	b, err := s.storedBlock(h)
+	if err != nil {
+		return nil, 0, err
 	}
-	invariant(b.blocks <= g.next.checkpoint.Height && b.blocks <= g.next.commit.Height,
-		"base %d above the checkpoint at %d or the commit at %d", b.blocks, g.next.checkpoint.Height,
-		g.next.commit.Height)
-	g.next.base = b
-	g.set([]byte(metaBase), b.encode())
+	for _, tx := range b.Txs {
+		keys = append(keys, hashKey(spaceTx, tx.Hash()))
+	}
+	return append(keys, hashKey(spaceHeight, b.Hash())), b.Size(), nil
+}
+
+// detachedIndexKeys is like indexKeys for a detached block. If the block is on an abandoned fork, its transactions may
+// have been executed again in later blocks, whose receipts must survive.
+func (s *Store) detachedIndexKeys(h block.Height) (keys [][]byte, size int, err error) {
+	b, err := s.detachedBlock(h)
+	if b == nil {
+		return nil, 0, err
+	}
+	for i, tx := range b.Txs {
+		if err := checkTxIndex(s.db, "prune block", tx.Hash(), h, i); err == nil {
+			keys = append(keys, hashKey(spaceTx, tx.Hash()))
+		} else if !IsDamage(err) {
+			return nil, 0, err
+		}
+	}
+	return append(keys, hashKey(spaceHeight, b.Hash())), b.Size(), nil
+}
+
+// detachedBlock reads a detached block. It returns nil without an error if the block is missing or corrupt, because a
+// detached block cannot be repaired, and would otherwise stop pruning forever.
+func (s *Store) detachedBlock(h block.Height) (*block.Block, error) {
+	b, err := readBlock(s.db, "read block", h)
+	if IsDamage(err) || errors.Is(err, ErrNotFound) {
+		return nil, nil
+	}
+	return b, atHeight(h, err)
+}
+
+// RetainFrom returns the lowest height to retain in order to keep all blocks from timeMs (Unix milliseconds) onward.
+// This is the height of the latest committed or detached block that is older than timeMs, or 1 if the store contains
+// no such block. Retaining that one older block proves that no later block is missing: the result is below
+// [Store.Base] only if blocks from timeMs onward may be missing.
+//
+// RetainFrom performs a binary search, which reads about 30 blocks in a chain of a billion.
+func (s *Store) RetainFrom(timeMs int64) (block.Height, error) {
+	for {
+		st := s.summary.Load()
+		h, err := lastBefore(timeMs, Range{max(st.history.base, 1), st.commit.Height}, s.storedBlock)
+		if errors.Is(err, ErrPruned) {
+			continue // the base moved during the search
+		}
+		for i := len(st.history.detached) - 1; i >= 0 && h == 0 && err == nil; i-- {
+			h, err = lastBefore(timeMs, st.history.detached[i].Range, s.detachedBlock)
+		}
+		if err != nil {
+			return 0, fmt.Errorf("find the oldest block to retain: %w", err)
+		}
+		return max(h, 1), nil
+	}
+}
+
+// lastBefore returns the height of the last block in r that is older than timeMs, or 0 if there is none. Block times
+// never decrease. If blockAt returns nil, the block counts as recent, which errs on the side of retaining it.
+func lastBefore(timeMs int64, r Range, blockAt func(block.Height) (*block.Block, error)) (block.Height, error) {
+	var found block.Height
+	for r.First <= r.Last {
+		h := r.First + (r.Last-r.First)/2
+		switch b, err := blockAt(h); {
+		case err != nil:
+			return 0, err
+		case b != nil && b.Header.TimeMs < timeMs:
+			found = h
+			r.First = h + 1
+		default:
+			r.Last = h - 1
+		}
+	}
+	return found, nil
 }

@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -42,12 +43,19 @@ func (s *Store) SignerRecord() (block.Height, block.Hash) {
 	return r.height, r.hash
 }
 
-// Base returns the first height of the contiguous range of stored blocks, or 0 if nothing has been pruned. Genesis is
-// always stored, even if it is below the base.
-func (s *Store) Base() block.Height { return s.summary.Load().base.blocks }
+// Base returns the first height of the contiguous range of blocks that ends at the tip. It is at most 1 if the store
+// contains the whole chain. The store serves no block, receipt or event below the base, except for genesis.
+func (s *Store) Base() block.Height { return s.summary.Load().history.base }
 
-// ReceiptBase returns the lowest height for which [Store.Lookup] can still find transactions.
-func (s *Store) ReceiptBase() block.Height { return s.summary.Load().base.receipts }
+// checkBase returns ErrPruned if block h is below the base. Readers call it before a lookup, because the database and
+// the cache may still contain such a block. They call it again after a failed lookup, because pruning may have deleted
+// the block in between; see publishBase.
+func (s *Store) checkBase(h block.Height) error {
+	if hi := &s.summary.Load().history; hi.hides(h) {
+		return fmt.Errorf("block %d, oldest available is %d: %w", h, hi.base, ErrPruned)
+	}
+	return nil
+}
 
 // Checkpoint returns the latest checkpoint, or false if there is none.
 func (s *Store) Checkpoint() (Checkpoint, bool) {
@@ -67,14 +75,14 @@ func (s *Store) Block(h block.Height) (*block.Block, error) {
 	if !s.has(h) {
 		return nil, fmt.Errorf("block %d: %w", h, ErrNotFound)
 	}
-	if h > 0 && h < s.Base() { // check first, because the cache may still hold a pruned block
-		return nil, fmt.Errorf("block %d: %w", h, ErrPruned)
-	}
 	return s.storedBlock(h)
 }
 
 // storedBlock returns a block of the chain from the cache or the database.
 func (s *Store) storedBlock(h block.Height) (*block.Block, error) {
+	if err := s.checkBase(h); err != nil {
+		return nil, err
+	}
 	if b := s.recent.get(h); b != nil {
 		return b, nil
 	}
@@ -87,6 +95,9 @@ func readBlock(db database, op string, h block.Height) (*block.Block, error) {
 }
 
 func (s *Store) storedHash(h block.Height) (block.Hash, error) {
+	if err := s.checkBase(h); err != nil {
+		return block.Hash{}, err
+	}
 	if b := s.recent.get(h); b != nil {
 		return b.Hash(), nil
 	}
@@ -100,19 +111,12 @@ func (s *Store) storedHash(h block.Height) (block.Hash, error) {
 func (s *Store) explainMissing(h block.Height, err error) error {
 	st := s.summary.Load()
 	if errors.Is(err, ErrNotFound) && h <= st.commit.Height {
-		if base, pruned := s.prunedTo(h); pruned {
-			return fmt.Errorf("height %d, oldest retained is %d: %w", h, base, ErrPruned)
+		if err := s.checkBase(h); err != nil {
+			return err
 		}
 		return &CorruptionError{Op: "read", Height: h, Err: err}
 	}
 	return atHeight(h, err)
-}
-
-// prunedTo returns the base height, and reports whether h has been pruned. Readers must call it after a failed lookup,
-// not before, to avoid racing with pruning; see publishBase.
-func (s *Store) prunedTo(h block.Height) (base block.Height, pruned bool) {
-	base = s.Base()
-	return base, h > 0 && h < base
 }
 
 // BlockByHash returns the block with the given hash, committed or not. It returns [ErrNotFound] if the block is not in
@@ -123,16 +127,17 @@ func (s *Store) BlockByHash(hash block.Hash) (*block.Block, error) {
 		return nil, fmt.Errorf("block %s: %w", hash, err)
 	}
 	b, err := s.Block(h)
-	if err != nil {
+	if err != nil && !errors.Is(err, ErrPruned) {
 		return nil, err
 	}
-	if b.Hash() != hash { // the block at h was replaced between the two reads
+	if err != nil || b.Hash() != hash { // the block is detached, or was pruned or replaced between the two reads
 		return nil, fmt.Errorf("block %s: %w", hash, ErrNotFound)
 	}
 	return b, nil
 }
 
-// HashAt returns the hash of the block at height h, or [ErrNotFound] if h is above the tip.
+// HashAt returns the hash of the block at height h. It returns [ErrNotFound] above the tip, and [ErrPruned] below
+// [Store.Base].
 func (s *Store) HashAt(h block.Height) (block.Hash, error) {
 	st := s.summary.Load()
 	switch {
@@ -154,17 +159,14 @@ func (s *Store) Final(h block.Height) (block.Final, error) {
 	if !st.hasGenesis || h > st.commit.Height {
 		return block.Final{}, fmt.Errorf("block %d: %w", h, ErrNotFinal)
 	}
-	sig, err := s.Signature(h)
-	if _, pruned := s.prunedTo(h); pruned && errors.Is(err, ErrNotFound) {
-		return block.Final{}, fmt.Errorf("block %d: %w", h, ErrPruned)
-	}
-	if errors.Is(err, ErrNotFound) {
-		return block.Final{}, unsigned(h, st)
-	}
+	b, err := s.storedBlock(h)
 	if err != nil {
 		return block.Final{}, err
 	}
-	b, err := s.storedBlock(h)
+	sig, err := s.Signature(h)
+	if errors.Is(err, ErrNotFound) {
+		return block.Final{}, cmp.Or(s.checkBase(h), unsigned(h, st))
+	}
 	if err != nil {
 		return block.Final{}, err
 	}
@@ -191,6 +193,9 @@ func MissingSignature(h block.Height) error {
 
 // Signature returns the signature of the block at a height, [ErrNotFound] if there is none.
 func (s *Store) Signature(h block.Height) (block.Signature, error) {
+	if s.checkBase(h) != nil {
+		return block.Signature{}, atHeight(h, ErrNotFound)
+	}
 	sig, err := readSignature(s.db, "read signature", h)
 	return sig, atHeight(h, err)
 }
@@ -209,6 +214,9 @@ func readSignature(db database, op string, h block.Height) (block.Signature, err
 func (s *Store) CTermAt(h block.Height) (uint64, error) {
 	if c := s.summary.Load().recertified; h > 0 && h <= c.Height {
 		return c.CTerm, nil
+	}
+	if s.checkBase(h) != nil {
+		return 0, nil
 	}
 	term, err := read(s.db, "read certificate", heightKey(spaceCTerm, h), decodeUint64)
 	if errors.Is(err, ErrNotFound) {
@@ -229,10 +237,12 @@ func atHeight(h block.Height, err error) error {
 }
 
 // Lookup returns the block height of a committed transaction and its index within that block. ok is false if the
-// transaction is not found.
+// transaction is not in any block from [Store.Base] upward.
 func (s *Store) Lookup(txHash block.Hash) (h block.Height, index uint32, ok bool, err error) {
+	// Load the base first. An entry that refers to a detached block may be overwritten before the base moves below it.
+	hi := &s.summary.Load().history
 	r, err := read(s.db, "find transaction", hashKey(spaceTx, txHash), decodeTxRef)
-	if errors.Is(err, ErrNotFound) {
+	if errors.Is(err, ErrNotFound) || err == nil && hi.hides(r.height) {
 		return 0, 0, false, nil
 	}
 	if err != nil {

@@ -154,8 +154,29 @@ func (r *Reader) Empty() bool { return !r.state.hasGenesis }
 // Committed returns the latest commit.
 func (r *Reader) Committed() Commit { return r.state.commit }
 
-// Base returns the first height of the contiguous range of stored blocks, or 0 if nothing has been pruned.
-func (r *Reader) Base() block.Height { return r.state.base.blocks }
+// Base returns the first height of the contiguous range of blocks that ends at the tip; see [Store.Base].
+func (r *Reader) Base() block.Height { return r.state.history.base }
+
+// Detached returns the ranges of blocks that snapshot installs have kept; see [Store.Detached].
+func (r *Reader) Detached() []Range { return r.state.history.detachedRanges() }
+
+// RangeAt returns a view of the directory whose chain consists of the detached range that contains height h, or r
+// itself if block h is not detached. Nothing proves that a detached range is on the same fork as the tip. The view is
+// valid until r is closed, and must not be closed itself.
+func (r *Reader) RangeAt(h block.Height) *Reader {
+	for _, d := range r.state.history.detached {
+		if d.Contains(h) {
+			return &Reader{db: r.db, state: &summary{
+				hasGenesis: true,
+				history:    history{base: d.First},
+				position:   chainPosition{height: d.Last, tip: d.lastHash},
+				commit:     Commit{Height: d.Last, Hash: d.lastHash},
+				signer:     ref{height: d.Last, hash: d.lastHash},
+			}}
+		}
+	}
+	return r
+}
 
 // Checkpoint returns the latest checkpoint, or false if there is none.
 func (r *Reader) Checkpoint() (Checkpoint, bool) { return r.state.checkpoint, r.state.hasCheckpoint }
@@ -172,7 +193,7 @@ func (r *Reader) Block(h block.Height) (*block.Block, error) {
 	switch {
 	case !r.state.hasGenesis || h > r.state.position.height:
 		return nil, fmt.Errorf("block %d: %w", h, ErrNotFound)
-	case h > 0 && h < r.state.base.blocks:
+	case r.state.history.hides(h):
 		return nil, fmt.Errorf("block %d: %w", h, ErrPruned)
 	}
 	b, err := loadIndexed(r.db, h)

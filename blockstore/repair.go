@@ -21,7 +21,7 @@ func (s *Store) TrustedHash(h block.Height) (block.Hash, error) {
 		return block.Hash{}, fmt.Errorf("hash at %d: %w", h, ErrNotFinal)
 	case h == st.commit.Height:
 		return st.commit.Hash, nil
-	case h > 0 && h < st.base.blocks:
+	case st.history.hides(h):
 		return block.Hash{}, fmt.Errorf("hash at %d: %w", h, ErrPruned)
 	}
 	if above, err := loadIndexed(s.db, h+1); err == nil {
@@ -30,8 +30,8 @@ func (s *Store) TrustedHash(h block.Height) (block.Hash, error) {
 	if hash, err := s.storedHash(h); err == nil {
 		return hash, nil
 	}
-	if base, pruned := s.prunedTo(h); pruned {
-		return block.Hash{}, fmt.Errorf("hash at %d, oldest retained is %d: %w", h, base, ErrPruned)
+	if err := s.checkBase(h); err != nil {
+		return block.Hash{}, err
 	}
 	return block.Hash{}, corrupt("find hash", h, "hash index and next block are both corrupt: repair that block first")
 }
@@ -43,11 +43,12 @@ func (s *Store) TrustedHash(h block.Height) (block.Hash, error) {
 // It returns [ErrPruned] if the block has been pruned, and a [*CorruptionError] for the first corruption found. If the
 // block itself is intact, it is returned even when the error is a corruption error.
 func (s *Store) CheckBlock(h block.Height, want block.Hash, signers *block.Signers) (*block.Block, error) {
+	if err := s.checkBase(h); err != nil {
+		return nil, err
+	}
 	b, err := s.checkBlock(h, want, signers)
-	if err != nil {
-		if base, pruned := s.prunedTo(h); pruned {
-			return nil, fmt.Errorf("block %d, oldest retained is %d: %w", h, base, ErrPruned)
-		}
+	if err := s.checkBase(h); err != nil {
+		return nil, err
 	}
 	return b, err
 }
@@ -99,7 +100,7 @@ func (s *Store) RepairBlock(f block.Final, want block.Hash) error {
 		return fmt.Errorf("repair block %d with %s, the chain has %s: %w", h, hash, want, ErrNotOurs)
 	case h > st.commit.Height || h == st.commit.Height && hash != st.commit.Hash:
 		return fmt.Errorf("repair block %d: %w", h, ErrNotOurs)
-	case h > 0 && h < st.base.blocks:
+	case st.history.hides(h):
 		return fmt.Errorf("repair block %d: %w", h, ErrPruned)
 	}
 	w := &backgroundWrite{}

@@ -55,11 +55,11 @@ func (s *Store) ResetState(c *Checkpoint) error {
 
 func (g *group) resetState(c *Checkpoint) {
 	if c == nil {
-		invariant(g.next.base.blocks <= 1, "all state dropped, blocks start at %d", g.next.base.blocks)
+		invariant(g.next.history.base <= 1, "all state dropped, blocks start at %d", g.next.history.base)
 		g.next.checkpoint, g.next.hasCheckpoint = Checkpoint{}, false
 		return
 	}
-	invariant(g.next.base.blocks <= c.Height && c.Seq <= g.next.checkpoint.Seq,
-		"state reset to %+v, blocks start at %d", *c, g.next.base.blocks)
+	invariant(g.next.history.base <= c.Height && c.Seq <= g.next.checkpoint.Seq,
+		"state reset to %+v, blocks start at %d", *c, g.next.history.base)
 	g.next.checkpoint, g.next.hasCheckpoint = *c, true
 }

@@ -312,7 +312,7 @@ func TestInvariants(t *testing.T) {
 			Seq: 1, Height: 2, Hash: blocks[2].Hash(), RootNode: 1,
 			NextNode: 1,
 		}), "after"},
-		"base above checkpoint": {Batch{background: &backgroundWrite{base: &bases{blocks: 1}}}, "base 1"},
+		"base above checkpoint": {Batch{background: &backgroundWrite{history: &history{base: 1}}}, "base 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := mustOpen(t, vfs.NewMem())

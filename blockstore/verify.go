@@ -29,10 +29,12 @@ type Report struct {
 	// Signed counts the committed blocks with a valid signature. Unsigned counts the committed blocks above Final.
 	// Unsigned blocks are normal, because a node may stop before the leader's signatures arrive.
 	Signed, Unsigned uint64
-	// Transactions is the number of transactions in committed blocks, from Base on.
+	// Transactions is the number of transactions in the stored committed blocks.
 	Transactions uint64
-	// Base is the first height of the contiguous range of stored blocks, or 0 if nothing has been pruned.
+	// Base is the first height of the contiguous range of blocks that ends at the tip; see [Store.Base].
 	Base block.Height
+	// Detached lists the ranges below Base that snapshot installs have kept. Their blocks are verified and counted too.
+	Detached []Range
 	// Checkpoint is the latest checkpoint, or nil if there is none. StateEntries is the number of key-value pairs in
 	// its state.
 	Checkpoint   *Checkpoint
@@ -121,11 +123,11 @@ func checkTable(opts *pebble.Options, path string) error {
 
 // verifier holds the state of one VerifyDir call.
 type verifier struct {
-	db        pebble.Reader
-	signers   *block.Signers
-	genesis   block.Hash
-	rep       *Report
-	prunedTxs uint64 // number of transactions in pruned blocks whose receipts are retained
+	db      pebble.Reader
+	signers *block.Signers
+	genesis block.Hash
+	rep     *Report
+	blocks  uint64 // number of blocks that the directory should contain
 }
 
 func (v *verifier) run(st *summary) error {
@@ -143,28 +145,9 @@ func (v *verifier) run(st *summary) error {
 	v.rep.TipHash = st.position.tip
 	v.rep.Committed = st.commit.Height
 	v.rep.Final = st.signer.height
-	v.rep.Base = st.base.blocks
-	var below *block.Block
-	for h := block.Height(0); h <= st.position.height; h++ {
-		if h > 0 && h < st.base.blocks {
-			if h >= st.base.receipts {
-				v.checkReceipts(h)
-			}
-			below = nil
-			continue
-		}
-		b, err := loadIndexed(v.db, h)
-		if err != nil {
-			v.rep.problem(err)
-			below = nil
-			continue
-		}
-		v.checkBlock(h, b, below)
-		if h <= st.commit.Height {
-			v.checkCommitted(h, b)
-		}
-		below = b
-	}
+	v.rep.Base = st.history.base
+	v.rep.Detached = st.history.detachedRanges()
+	v.checkRanges(slices.Concat([]Range{{0, 0}}, v.rep.Detached, []Range{{max(v.rep.Base, 1), v.rep.Tip}}))
 	if err := v.checkCounts(st); err != nil {
 		return err
 	}
@@ -175,6 +158,30 @@ func (v *verifier) run(st *summary) error {
 		return v.checkState(st.checkpoint)
 	}
 	return nil
+}
+
+// checkRanges checks every block in the given ranges, which are in ascending order.
+func (v *verifier) checkRanges(ranges []Range) {
+	var below *block.Block
+	for _, r := range ranges {
+		if below != nil && below.Header.Height+1 != r.First {
+			below = nil
+		}
+		for h := r.First; h <= r.Last; h++ {
+			v.blocks++
+			b, err := loadIndexed(v.db, h)
+			if err != nil {
+				v.rep.problem(err)
+				below = nil
+				continue
+			}
+			v.checkBlock(h, b, below)
+			if h <= v.rep.Committed {
+				v.checkCommitted(h, b)
+			}
+			below = b
+		}
+	}
 }
 
 // checkBlock checks that b is consistent with its parent, below, which is nil if the parent is unreadable or pruned.
@@ -239,18 +246,15 @@ func (v *verifier) checkCertificate(h block.Height, b *block.Block) {
 
 // checkCounts counts the entries in each index, to detect orphaned entries that belong to no block.
 func (v *verifier) checkCounts(st *summary) error {
-	kept := func(base block.Height) uint64 { return uint64(st.position.height) + 1 - uint64(max(base, 1)-1) }
-	chain := kept(st.base.blocks)
 	for _, c := range []struct {
 		name  string
 		space byte
 		want  uint64
 	}{
-		{"blocks", spaceBlock, chain},
-		{"hashes", spaceHash, kept(st.base.receipts)},
-		{"heights", spaceHeight, chain},
-		{"transactions", spaceTx, v.rep.Transactions + v.prunedTxs},
-		{"pruned blocks' transactions", spaceTxs, kept(st.base.receipts) - chain},
+		{"blocks", spaceBlock, v.blocks},
+		{"hashes", spaceHash, v.blocks},
+		{"heights", spaceHeight, v.blocks},
+		{"transactions", spaceTx, v.rep.Transactions},
 	} {
 		got, err := count(v.db, []byte{c.space}, []byte{c.space + 1})
 		if err != nil {
@@ -289,21 +293,6 @@ func (v *verifier) unreadable(op string, err error) error {
 
 func count(db pebble.Reader, from, to []byte) (n uint64, err error) {
 	return countUpTo(db, from, to, math.MaxUint64)
-}
-
-// checkReceipts verifies the transaction index entries that are retained for the pruned block at height h.
-func (v *verifier) checkReceipts(h block.Height) {
-	pruned, err := read(v.db, "verify receipts", heightKey(spaceTxs, h), decodePrunedBlock)
-	if err != nil {
-		v.rep.problem(missingAsDamage(h, err))
-		return
-	}
-	for i, hash := range pruned.txs {
-		v.prunedTxs++
-		if err := checkTxIndex(v.db, "verify receipts", hash, h, i); err != nil {
-			v.rep.problem(err)
-		}
-	}
 }
 
 func (v *verifier) chainHas(h block.Height, hash block.Hash, what string) {

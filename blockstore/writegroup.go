@@ -26,7 +26,7 @@ type summary struct {
 	signer        ref
 	checkpoint    Checkpoint
 	hasCheckpoint bool
-	base          bases
+	history       history
 	imported      ImportState
 	recovery      []byte
 	recertified   Commit // certificate for all blocks up to its height; see Batch.Recertify
@@ -41,7 +41,7 @@ type group struct {
 	oldTip        block.Height
 	firstUnsynced uint64                        // first group that was not durable when this group was written
 	cut           *block.Height                 // lowest height that the chain was truncated to, or nil
-	installed     bool                          // a snapshot install has replaced the chain above genesis
+	installed     bool                          // a snapshot install has moved the tip
 	appended      map[block.Height]*block.Block // blocks added by this group, not yet in the database
 	sync          bool
 	batches       int

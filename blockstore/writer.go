@@ -113,7 +113,7 @@ func (s *Store) writeGroup() bool {
 			n++
 		}
 		if err == nil {
-			s.publishBase(g.next.base)
+			s.publishBase(g.next.history)
 			s.writerMu.Unlock()
 			err = s.commit(g)
 			s.writerMu.Lock()
@@ -140,12 +140,12 @@ func (s *Store) writeGroup() bool {
 // publishBase publishes a raised base height before the write that prunes the blocks below it, because readers can see
 // the deletion before it is durable. A reader that fails to find a block then checks the base, and correctly reports
 // the block as pruned rather than corrupt.
-func (s *Store) publishBase(b bases) {
+func (s *Store) publishBase(hi history) {
 	st := *s.summary.Load()
-	if b.blocks <= st.base.blocks && b.receipts <= st.base.receipts {
+	if hi.base <= st.history.base {
 		return
 	}
-	st.base = b
+	st.history = hi
 	s.summary.Store(&st)
 }
 

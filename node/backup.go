@@ -27,13 +27,13 @@ func (n *Node) SetBackupRecipient(recipient string) {
 func (n *Node) BackupStatus(context.Context) (api.BackupStatus, error) {
 	offset, _ := n.clocks.Offset()
 	signed, _ := n.store.SignerRecord()
-	base, err := n.store.HistoryBase()
+	base := n.store.HistoryBase()
 	s := api.BackupStatus{
 		ID: n.cfg.ID, Cluster: block.Hash(n.base.ClusterID()), Genesis: n.finals.Genesis().Hash(),
 		Joined: n.store.Synced() > 0, Ready: n.Ready() == nil && offset.Abs() < maxBackupClockOffset,
 		Blocks: api.HeightRange{From: base, To: signed}, Rotations: n.Signers().Rotations, Record: n.backups.Record(),
 	}
-	return s, err
+	return s, nil
 }
 
 // RecordBackup implements server.Backups.

@@ -27,11 +27,11 @@ func (c *testCluster) pruneBelow(h block.Height, is ...int) {
 	c.t.Helper()
 	for _, i := range is {
 		c.until("the blocks are gone", func() bool {
-			_, err := c.nodes[i].store.PruneBlocks(h, h)
+			_, err := c.nodes[i].store.PruneBlocks(h)
 			if err != nil {
 				c.t.Fatal(err)
 			}
-			return c.nodes[i].store.Base() >= h && c.nodes[i].store.ReceiptBase() >= h
+			return c.nodes[i].store.Base() >= h
 		})
 	}
 }
@@ -135,8 +135,8 @@ func TestStateSync(t *testing.T) {
 		}
 		c.until("the chain is filled in", func() bool { return n.store.Base() <= 1 })
 		c.until("the events are filled in", func() bool {
-			below, _, err := n.store.MissingEvents()
-			return err == nil && below == 0
+			gap, _, err := n.store.MissingEvents()
+			return err == nil && gap.Last == 0
 		})
 		for nonce, r := range receipts {
 			have, ok, err := n.finals.Receipt(r.Hash)

@@ -97,7 +97,7 @@ func TestReceiptsAreKeptForATime(t *testing.T) {
 				c.pay(0, 1)
 				synctest.Wait() // let the checkpointer prune
 			}
-			if got := max(store.ReceiptBase(), 1); got != step.oldest {
+			if got := max(store.Base(), 1); got != step.oldest {
 				t.Fatalf("%+v: receipts begin at %d, blocks at %d", step, got, store.Base())
 			}
 		}

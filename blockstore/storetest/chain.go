@@ -57,8 +57,23 @@ func Prune(tb testing.TB, s *blockstore.Store, base block.Height) {
 	}
 	for more := true; more; {
 		var err error
-		if more, err = s.PruneBlocks(base, base); err != nil {
+		if more, err = s.PruneBlocks(base); err != nil {
 			tb.Fatal(err)
 		}
 	}
+}
+
+// Install installs a snapshot of the empty state at block b, which must be above the store's commit height.
+func Install(tb testing.TB, s *blockstore.Store, b *block.Block) {
+	tb.Helper()
+	w, err := s.NewSnapshotWriter(tb.Context())
+	if err != nil {
+		tb.Fatal(err)
+	}
+	defer w.Close()
+	snapshot, err := w.Finish(Final(b))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	Write(tb, s, blockstore.Batch{Install: snapshot})
 }

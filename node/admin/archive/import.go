@@ -276,6 +276,7 @@ func (im *Importer) install(j *blockstore.SnapshotInstall) (err error) {
 		return fmt.Errorf("%w: the key rotations in the state of block %d show that it is on a fork, which does not "+
 			"contain block %d of this directory", ErrRefused, j.Final.Block.Header.Height, im.st.Height())
 	}
+	j.DiscardHistory = im.skipAhead // the shorter chain may be on another fork
 	if err := im.store.Write(blockstore.Batch{Install: j}); err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 		return fmt.Errorf("install snapshot of %v, commit is %v: %w", ref, c.commit, ErrNotNewer)
 	}
 	if !c.newer(Position{cterm, ref}) {
-		// The install drops all own blocks. A later vote must not report less than this node has acknowledged (I4).
+		// The install replaces the local tip. A later vote must not report less than this node has acknowledged (I4).
 		return fmt.Errorf("install snapshot of (%d, %v) over (%d, %v): %w", cterm, ref, c.synced, c.tip, ErrNotNewer)
 	}
 	c.observeTerm(cterm)

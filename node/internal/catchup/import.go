@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/api"
@@ -29,8 +28,8 @@ func Import(ctx context.Context, deps Deps, history io.Reader) (api.ImportedHist
 	}
 	errRead := archive.ReadHistory(history, func(b archive.OldBlock) error { return im.add(ctx, b) })
 	errStore := im.flush(ctx)
-	im.result.From, err = deps.Store.HistoryBase()
-	if err := errors.Join(errRead, errStore, err); err != nil {
+	im.result.From = deps.Store.HistoryBase()
+	if err := errors.Join(errRead, errStore); err != nil {
 		return im.result, api.Rejected(fmt.Sprintf("%v; the node's history starts at block %d", err, im.result.From))
 	}
 	return im.result, nil
@@ -81,11 +80,7 @@ func (im *importer) flush(ctx context.Context) error {
 		return errors.New("not enough free disk space to import blocks")
 	}
 	slices.Reverse(blocks)
-	err := im.Store.PrependBlocks(blocks)
-	if errors.Is(err, blockstore.ErrNotParent) && im.Store.ReceiptBase() < im.Store.Base() {
-		return errors.New("cannot import older blocks into a node that has pruned blocks: use another node")
-	}
-	if err != nil {
+	if err := im.Store.PrependBlocks(blocks); err != nil {
 		return err
 	}
 	im.result.Blocks += uint64(len(blocks))
@@ -93,22 +88,20 @@ func (im *importer) flush(ctx context.Context) error {
 	return errors.Join(im.prependEvents(ctx, events), ctx.Err())
 }
 
-// prependEvents stores the candidates that link by hash to the oldest stored events, and ignores the rest.
+// prependEvents stores the candidates that link by hash to the stored events, and ignores the rest. The candidates may
+// span several gaps.
 func (im *importer) prependEvents(ctx context.Context, candidates []*block.Events) error {
-	below, want, err := im.missingEvents(ctx)
-	if err != nil || below == 0 {
-		return err
-	}
-	if linked := linkedEvents(candidates, below, want); len(linked) > 0 {
-		if err := im.Store.PrependEvents(below, linked); err != nil {
+	for {
+		gap, want, err := im.missingEvents(ctx)
+		if err != nil || gap.Last == 0 {
 			return err
 		}
-		oldest := linked[len(linked)-1]
-		below = oldest.Height
-		want = oldest.Previous
+		linked := linkedEvents(candidates, gap.Last+1, want)
+		if len(linked) == 0 {
+			return nil
+		}
+		if err := im.Store.PrependEvents(gap.Last+1, linked); err != nil {
+			return err
+		}
 	}
-	if want.IsZero() {
-		return im.Store.PrependEvents(below, nil)
-	}
-	return nil
 }

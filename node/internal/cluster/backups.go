@@ -101,7 +101,7 @@ func (b *Backups) Awaited() (block.Height, bool) {
 	}
 	// A backup can save only blocks whose events this node still has. The relevant saved range is therefore the last
 	// range that starts at or below the lowest such block.
-	lowest, _ := b.cfg.Store.HistoryBase() // on error the value is too low, which is safe
+	lowest := b.cfg.Store.HistoryBase()
 	for _, saved := range slices.Backward(b.Record().Saved) {
 		if saved.From <= lowest {
 			return saved.To + 1, true

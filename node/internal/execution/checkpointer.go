@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -161,13 +160,14 @@ func (c *checkpointer) prune(ctx context.Context) error {
 func (c *checkpointer) pruneBlocks() (more bool, err error) {
 	keep := c.cfg.Retention
 	st := c.final.State()
-	var receipts block.Height
+	lowest := keep.LowestBlock(st.Height())
 	if keep.Receipts > 0 {
-		if receipts, err = c.cfg.Store.ReceiptsSince(st.TimeMs() - keep.Receipts.Std().Milliseconds()); err != nil {
+		receipts, err := c.cfg.Store.RetainFrom(st.TimeMs() - keep.Receipts.Std().Milliseconds())
+		if err != nil {
 			return false, err
 		}
+		lowest = min(lowest, receipts)
 	}
-	lowest := keep.LowestBlock(st.Height())
 	if needed := c.final.needed.Load(); needed != nil {
 		lowest = min(lowest, *needed)
 	}
@@ -176,5 +176,5 @@ func (c *checkpointer) pruneBlocks() (more bool, err error) {
 			lowest = min(lowest, unsaved)
 		}
 	}
-	return c.cfg.Store.PruneBlocks(lowest, receipts)
+	return c.cfg.Store.PruneBlocks(lowest)
 }

@@ -130,7 +130,7 @@ func (h *History) Events(ctx context.Context, height block.Height) (*block.Event
 // a block below the returned base height.
 func (h *History) LookUp(tx block.Hash) (rec api.Receipt, ok bool, base block.Height, err error) {
 	store := h.repairer.cfg.Store
-	base = store.ReceiptBase()
+	base = store.Base()
 	rec, ok, err = h.repairer.chain.Receipt(tx)
 	hidden := block.Height(h.hidden.Load())
 	if rec.Height < hidden {
@@ -139,7 +139,7 @@ func (h *History) LookUp(tx block.Hash) (rec api.Receipt, ok bool, base block.He
 	}
 	// Read the base again and use the higher value, because a snapshot install may have raised it, or a backfill
 	// lowered it, during the lookup.
-	return rec, ok, max(base, store.ReceiptBase(), hidden), err
+	return rec, ok, max(base, store.Base(), hidden), err
 }
 
 // HideReceipts hides the receipts below the given height, as if they had been pruned. It is intended for tests.

@@ -108,7 +108,7 @@ func TestTrustedBlock(t *testing.T) {
 	store := w.nodes[0].store
 	for more := true; more; {
 		var err error
-		if more, err = store.PruneBlocks(5, 5); err != nil {
+		if more, err = store.PruneBlocks(5); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -166,7 +166,7 @@ func TestBlocks(t *testing.T) {
 	}
 	for more := true; more; {
 		var err error
-		if more, err = cut.PruneBlocks(200, 200); err != nil {
+		if more, err = cut.PruneBlocks(200); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,0 +1,84 @@
+package catchup
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+)
+
+// recordingArchive records the ranges of blocks that are requested from it.
+type recordingArchive struct {
+	Archive
+	requests []string
+}
+
+func (a *recordingArchive) OldBlocks(ctx context.Context, from, to block.Height) iter.Seq2[block.Final, error] {
+	a.requests = append(a.requests, blockstore.Range{First: from, Last: to}.String())
+	return a.Archive.OldBlocks(ctx, from, to)
+}
+
+// After two installs, the backfill fetches only the gaps. The node ends up with all blocks and events, although its
+// peers have pruned everything that it had before.
+func TestBackfillFetchesOnlyGaps(t *testing.T) {
+	blocks, s := storetest.Chain(100), storetest.Open(t, vfs.NewMem())
+	sold := []block.Event{{Type: "sold", Fields: []byte(`{}`)}}
+	kept := &block.Events{Height: 10, List: sold}
+	missed := &block.Events{Height: 95, Previous: kept.Hash(), List: sold}
+	storetest.WriteChain(t, s, blocks[:51])
+	storetest.Write(t, s, blockstore.Batch{Results: []block.Result{{Height: kept.Height, Events: kept}}})
+	storetest.Install(t, s, blocks[70])
+	storetest.Install(t, s, blocks[100])
+
+	archive := &recordingArchive{Archive: oldBlocks{blocks: blocks, base: 51}}
+	members := oldEvents{
+		Archive: archive, newest: missed.Hash(),
+		ask: func(_ string, from, to block.Height) ([]*block.Events, error) {
+			if from != 51 || to != 100 {
+				t.Errorf("requested the events of blocks %d to %d", from, to)
+			}
+			return []*block.Events{missed}, nil
+		},
+	}
+	b := NewBackfill(Deps{Store: s, Chain: members, Archive: members})
+	for s.Base() > 1 {
+		if _, err := b.step(t.Context(), s.Base(), 1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if want := []string{"71 to 99", "51 to 69"}; !slices.Equal(archive.requests, want) {
+		t.Errorf("requested blocks %q, want %q", archive.requests, want)
+	}
+	for _, want := range []block.Height{95, 1} {
+		if _, err := b.nextEvents(t.Context()); err != nil || s.HistoryBase() != want {
+			t.Fatalf("events start at block %d, %v; want %d", s.HistoryBase(), err, want)
+		}
+	}
+}
+
+// staleChain is a final chain that has not switched to an installed snapshot yet, and has seen no events.
+type staleChain struct{ Chain }
+
+func (staleChain) Height() block.Height { return 0 }
+
+func (staleChain) NewestEvents() (block.Height, block.Hash, error) { return 0, block.Hash{}, nil }
+
+// The state from before an install does not prove that the skipped blocks emitted no events.
+func TestEventsAreNotJudgedByStaleState(t *testing.T) {
+	deps := Deps{Store: installedStore(t, storetest.Chain(100), 90), Chain: staleChain{}}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, _, err := deps.missingEvents(ctx); !errors.Is(err, context.Canceled) {
+		t.Errorf("did not wait for the new state: %v", err)
+	}
+	if _, err := deps.Store.Events(95); !errors.Is(err, blockstore.ErrNoEvents) {
+		t.Errorf("events of a skipped block: %v", err)
+	}
+}
