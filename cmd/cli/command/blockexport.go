@@ -12,6 +12,7 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 		directory dirFlags
 		out       string
 		r         archive.Range
+		history   bool
 		asJSON    bool
 	)
 	cmd := &cobra.Command{
@@ -21,7 +22,11 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 			"block import` can read. If the node is running, the export goes through its admin socket.\n\n" +
 			"With --state, the file starts from a stored state, by default the latest, so the earlier blocks\n" +
 			"are not needed. Blocks that are on disk but not known to be final are left out and reported on\n" +
-			"stderr.",
+			"stderr.\n\n" +
+			"A node that has not finished its backfill stores old blocks below a gap. To export them, stop the\n" +
+			"node and give their first height with --from. With --history, the file contains all final blocks\n" +
+			"of a stopped node and their events, so that you can import them into a running processor that\n" +
+			"lacks them.",
 		Example: "  baton block export --config /etc/baton/config.json --out chain.export",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			dir, err := directory.open()
@@ -33,7 +38,11 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 				return err
 			}
 			p.warnOfTail(cmd, tail)
-			s, err := dir.ExportFile(cmd.Context(), out, r)
+			export := dir.ExportFile
+			if history {
+				export = dir.ExportHistoryFile
+			}
+			s, err := export(cmd.Context(), out, r)
 			if err != nil {
 				return err
 			}
@@ -46,6 +55,8 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 		"first height (default: the oldest stored block, or with --state the latest stored state)")
 	cmd.Flags().Uint64Var((*uint64)(&r.To), "to", 0, "last height (default: the latest final block)")
 	cmd.Flags().BoolVar(&r.State, "state", false, "start the export from a stored state")
+	cmd.Flags().BoolVar(&history, "history", false, "export blocks and events for import into a running processor")
+	cmd.MarkFlagsMutuallyExclusive("state", "history")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
 }

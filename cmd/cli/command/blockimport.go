@@ -33,9 +33,9 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 			"cluster as a learner and becomes a voter once it has caught up. If this binary no longer contains\n" +
 			"the chain's first application version, the file must start from a stored state. If there is no\n" +
 			"cluster left to join, use `baton recover start --from` instead.\n\n" +
-			"Given the output of `baton backup blocks`, import adds older blocks and events to a running\n" +
-			"processor, as far back as their hashes link to its oldest block. The other nodes then fetch them\n" +
-			"from that processor.\n\n" +
+			"Given the output of `baton backup blocks` or `baton block export --history`, import adds older\n" +
+			"blocks and events to a running processor, as far back as their hashes link to its oldest block.\n" +
+			"The other nodes then fetch them from that processor.\n\n" +
 			"If an import is interrupted, run it again to resume.",
 		Example: "  baton block import --config /etc/baton/config.json --in chain.export",
 		RunE: func(cmd *cobra.Command, _ []string) error {

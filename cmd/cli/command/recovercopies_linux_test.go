@@ -80,6 +80,11 @@ func TestRestoreContinuesFromALaterState(t *testing.T) {
 	next.start()
 	next.pay()
 	next.wantPaid(4)
+
+	// The old directory still contains the blocks that the state skipped.
+	history := filepath.Join(t.TempDir(), "history")
+	s.good(s.on(0, "block export --history --out "+history)...)
+	clitest.MustHave(t, s.good(next.on(0, "block import --in "+history)...), "all blocks and receipts")
 }
 
 // Blocks above the highest state cannot be restored, so a recovery reports them and continues.

@@ -16,6 +16,7 @@ type Source interface {
 	merkle.NodeStore
 	Committed() blockstore.Commit
 	Base() block.Height
+	Detached() []blockstore.Range
 	Block(h block.Height) (*block.Block, error)
 	Final(h block.Height) (block.Final, error)
 	Checkpoints() ([]blockstore.Checkpoint, error)
@@ -68,6 +69,12 @@ func newPlan(src Source, r Range) (p plan, err error) {
 	p.head = Header{
 		ChainID: genesis.Header.ChainID, Genesis: genesis.Hash(), Zero: genesis, From: max(r.From, 1),
 		To: r.To, State: r.State,
+	}
+	for _, d := range src.Detached() {
+		if !r.State && d.Contains(p.head.From) {
+			return p, fmt.Errorf("%w: a gap separates blocks %v from the latest blocks; to export them, stop the node "+
+				"and pass --from %d", blockstore.ErrPruned, d, p.head.From)
+		}
 	}
 	if p.head.To, err = newest(src, r.To); err != nil {
 		return p, err

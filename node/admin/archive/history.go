@@ -3,11 +3,14 @@ package archive
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"math"
+	"slices"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -51,28 +54,71 @@ func ExportHistory(
 	if err != nil {
 		return err
 	}
+	if err := out.copyRange(ctx, store, signers, blockstore.Range{First: from, Last: to}, historyBytes); err != nil {
+		return err
+	}
+	return out.Close()
+}
+
+// ExportDirHistory is like ExportHistory for the data directory of a stopped node. It has no size limit, includes the
+// detached ranges, and skips the heights that the directory lacks. If to is 0, it ends at the latest final block.
+func ExportDirHistory(
+	ctx context.Context, w io.Writer, dir *blockstore.Reader, signers block.Signers, from, to block.Height,
+) (Summary, error) {
+	out, err := NewHistoryWriter(w)
+	if err != nil {
+		return Summary{}, err
+	}
+	ranges := append(dir.Detached(), blockstore.Range{First: dir.Base(), Last: dir.Signed()})
+	for _, r := range slices.Backward(ranges) {
+		wanted := blockstore.Range{First: max(from, r.First), Last: min(cmp.Or(to, r.Last), r.Last)}
+		if err := out.copyRange(ctx, dir.RangeAt(r.First), signers, wanted, math.MaxInt); err != nil {
+			return Summary{}, err
+		}
+	}
+	if out.sum.Blocks == 0 {
+		return Summary{}, fmt.Errorf("export: %w", ErrNothing)
+	}
+	return out.sum, out.Close()
+}
+
+// historySource is a [blockstore.Store] or a [blockstore.Reader].
+type historySource interface {
+	Final(h block.Height) (block.Final, error)
+	Events(h block.Height) (*block.Events, error)
+}
+
+// copyRange verifies and writes the blocks in r, highest first, until the uncompressed entries reach maxBytes.
+func (w *HistoryWriter) copyRange(
+	ctx context.Context, src historySource, signers block.Signers, r blockstore.Range, maxBytes int,
+) error {
 	var parent block.Hash
-	for h := to; h >= max(from, 1) && out.size < historyBytes; h-- {
-		f, errBlock := store.Final(h)
-		events, errEvents := store.Events(h)
+	for h := r.Last; h >= max(r.First, 1) && w.size < maxBytes; h-- {
+		f, errBlock := src.Final(h)
+		events, errEvents := src.Events(h)
 		if err := errors.Join(errBlock, errEvents, ctx.Err()); err != nil {
 			return fmt.Errorf("export: %w", err)
 		}
-		if hash := f.Block.Hash(); h < to && hash != parent || !signers.Verify(h, hash, f.Signature) {
+		if hash := f.Block.Hash(); h < r.Last && hash != parent || !signers.Verify(h, hash, f.Signature) {
 			return &blockstore.CorruptionError{Op: "export", Height: h, Err: errNotSigned}
 		}
 		parent = f.Block.Header.Parent
-		if err := out.Write(OldBlock{f, events}); err != nil {
+		if err := w.Write(OldBlock{f, events}); err != nil {
 			return err
 		}
+		w.sum.ChainID = f.Block.Header.ChainID
+		w.sum.From, w.sum.To = h, max(w.sum.To, h)
+		w.sum.Blocks++
+		w.sum.Transactions += uint64(len(f.Block.Txs))
 	}
-	return out.Close()
+	return nil
 }
 
 // HistoryWriter writes old blocks and their events in the history format; see the package documentation.
 type HistoryWriter struct {
 	enc  *zstd.Encoder
-	size int // uncompressed size of the entries written so far
+	size int     // uncompressed size of the entries written so far
+	sum  Summary // describes the blocks written by copyRange
 }
 
 // NewHistoryWriter starts writing a history file to w. The file is complete only after Close.

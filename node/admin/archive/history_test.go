@@ -3,11 +3,16 @@ package archive
 import (
 	"bytes"
 	"errors"
+	"io"
 	"reflect"
+	"slices"
 	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
 )
 
 func readAll(history []byte) (all []OldBlock, err error) {
@@ -63,6 +68,48 @@ func TestHistory(t *testing.T) {
 	err = ExportHistory(t.Context(), &bytes.Buffer{}, source(t, 14), block.Signers{First: block.KeyOf(user)}, 3, 9)
 	if !blockstore.IsDamage(err) {
 		t.Errorf("blocks of another signer: %v", err)
+	}
+}
+
+// A range whose gap can never be filled must still be exportable, in both formats.
+func TestExportDetachedRange(t *testing.T) {
+	fs, blocks := vfs.NewMem(), storetest.Chain(9)
+	s := storetest.Open(t, fs)
+	storetest.WriteChain(t, s, blocks[:4])
+	sold := &block.Events{Height: 2, List: []block.Event{{Type: "sold", Fields: []byte(`{}`)}}}
+	storetest.Write(t, s, blockstore.Batch{Results: []block.Result{{Height: sold.Height, Events: sold}}})
+	storetest.Install(t, s, blocks[9])
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	dir, err := blockstore.OpenReader(fs, storetest.Dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dir.Close()
+	keys := block.Signers{First: block.KeyOf(storetest.Processor)}
+
+	if _, err := Export(t.Context(), io.Discard, dir, keys, Range{}); !errors.Is(err, blockstore.ErrPruned) {
+		t.Errorf("export across the gap: %v", err)
+	}
+	if sum, err := Export(t.Context(), io.Discard, dir.RangeAt(2), keys, Range{From: 2}); err != nil || sum.To != 3 {
+		t.Errorf("export of the detached range: %+v, %v", sum, err)
+	}
+
+	var file bytes.Buffer
+	if _, err := ExportDirHistory(t.Context(), &file, dir, keys, 0, 0); err != nil {
+		t.Fatal(err)
+	}
+	var heights []block.Height
+	err = ReadHistory(&file, func(b OldBlock) error {
+		heights = append(heights, b.Height())
+		if (b.Events != nil) != (b.Height() == sold.Height) {
+			t.Errorf("block %d has events %+v", b.Height(), b.Events)
+		}
+		return nil
+	})
+	if want := []block.Height{9, 3, 2, 1}; err != nil || !slices.Equal(heights, want) {
+		t.Errorf("the history file contains blocks %v, %v; want %v", heights, err, want)
 	}
 }
 

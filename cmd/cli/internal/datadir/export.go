@@ -16,7 +16,34 @@ import (
 
 // ExportFile exports a range of blocks to out, which must not exist. The file appears under that name only once it is
 // complete, and is durable when ExportFile returns.
-func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (s archive.Summary, err error) {
+func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (archive.Summary, error) {
+	return createExport(out, func(f *os.File) (archive.Summary, error) {
+		s, err := d.exportStopped(ctx, f, func(w io.Writer, reader *blockstore.Reader) (archive.Summary, error) {
+			src := reader
+			if !r.State {
+				src = reader.RangeAt(r.From)
+			}
+			return archive.Export(ctx, w, src, d.Signers(reader), r)
+		})
+		if errors.Is(err, blockstore.ErrInUse) {
+			return exportRunning(ctx, f, d.Path, r)
+		}
+		return s, err
+	})
+}
+
+// ExportHistoryFile is like ExportFile, but writes a history file; see [archive.ExportDirHistory]. The node must be
+// stopped.
+func (d Dir) ExportHistoryFile(ctx context.Context, out string, r archive.Range) (archive.Summary, error) {
+	return createExport(out, func(f *os.File) (archive.Summary, error) {
+		return d.exportStopped(ctx, f, func(w io.Writer, reader *blockstore.Reader) (archive.Summary, error) {
+			return archive.ExportDirHistory(ctx, w, reader, d.Signers(reader), r.From, r.To)
+		})
+	})
+}
+
+// createExport calls write with a temporary file, which it then syncs and renames to out.
+func createExport(out string, write func(*os.File) (archive.Summary, error)) (s archive.Summary, err error) {
 	if _, err := os.Lstat(out); err == nil {
 		return s, fmt.Errorf("--out: %s exists, and may contain blocks that this node does not have: choose a new file",
 			out)
@@ -25,7 +52,10 @@ func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (s arc
 	if err != nil {
 		return s, fmt.Errorf("--out: %w", err)
 	}
-	s, err = d.export(ctx, f, r)
+	s, err = write(f)
+	if err == nil {
+		s.Bytes, err = f.Seek(0, io.SeekCurrent)
+	}
 	if err == nil {
 		err = f.Sync()
 	}
@@ -38,12 +68,11 @@ func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (s arc
 	return s, blockstore.SyncDir(blockstore.Disk(), filepath.Dir(out))
 }
 
-// export writes an archive of the directory. If the directory is in use, the running node writes the archive.
-func (d Dir) export(ctx context.Context, f *os.File, r archive.Range) (s archive.Summary, err error) {
+// exportStopped opens the directory of a stopped node, and calls write to export it to f.
+func (d Dir) exportStopped(
+	ctx context.Context, f *os.File, write func(io.Writer, *blockstore.Reader) (archive.Summary, error),
+) (s archive.Summary, err error) {
 	reader, err := d.OpenStopped(ctx)
-	if errors.Is(err, blockstore.ErrInUse) {
-		return exportRunning(ctx, f, d.Path, r)
-	}
 	if err != nil {
 		return s, err
 	}
@@ -52,7 +81,7 @@ func (d Dir) export(ctx context.Context, f *os.File, r archive.Range) (s archive
 		return s, fmt.Errorf("%s: %w", d.Path, err)
 	}
 	buf := bufio.NewWriterSize(f, 1<<20)
-	if s, err = archive.Export(ctx, buf, reader, d.Signers(reader), r); err != nil {
+	if s, err = write(buf, reader); err != nil {
 		return s, err
 	}
 	return s, buf.Flush()
@@ -75,6 +104,5 @@ func exportRunning(ctx context.Context, f *os.File, dataDir string, r archive.Ra
 	if err != nil {
 		return s, fmt.Errorf("the node stopped sending (see its log): %w", err)
 	}
-	s.Bytes, err = f.Seek(0, io.SeekCurrent)
-	return s, err
+	return s, nil
 }
