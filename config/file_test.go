@@ -114,16 +114,37 @@ func TestJoinWritesTheShortForm(t *testing.T) {
 	}
 }
 
+// Commands must ignore the same lines of a unit file as systemd, and still read the settings that follow.
+func TestServiceIgnoresLines(t *testing.T) {
+	for name, text := range map[string]string{
+		"no section":        "Environment=X=0\n[Service]\nEnvironment=A=1 B=2",
+		"wrong section":     "[Service]\nEnvironment=A=1 B=2\n[Unit]\nEnvironment=X=0",
+		"no assignment":     "[Service]\nEnvironment=A=1\ntypo\nEnvironment=B=2",
+		"continued comment": "[Service]\n; Environment=X=0 \\\nEnvironment=A=1 B=2",
+		"comment in value":  "[Service]\r\nEnvironment=A=1 \\\r\n# X=0\r\n  B=2\r\n",
+		"long line":         "[Service]\nSetCredential=c:" + strings.Repeat("x", 3000) + "\nEnvironment=A=1 B=2",
+	} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, "baton.service"), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		got := readService([]string{dir}, "baton.service").Words("Environment")
+		if want := []string{"A=1", "B=2"}; !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
+
 // systemd drop-ins are applied in the order of their names. Their environment variables and credentials also apply to
 // commands that run outside the unit.
 func TestService(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"lib/baton.service":          string(contentOf(t, "../scripts/systemd/baton.service")),
-		"lib/baton.service.d/1.conf": "User=replaced",
-		"etc/baton.service.d/1.conf": "ReadWritePaths=/gone\nEnvironment=\"BATON_ID=a b\" \\\n BATON_LOGLEVEL=x",
-		"lib/baton.service.d/2.conf": "ReadWritePaths=\nReadWritePaths = %S/one '/a b'\n#User=nobody",
-		"etc/baton.service.d/3.conf": fmt.Sprintf("EnvironmentFile=-%s/env\nLoadCredential=p:%[1]s/p", dir),
+		"lib/baton.service.d/1.conf": "[Service]\nUser=replaced",
+		"etc/baton.service.d/1.conf": "[Service]\nReadWritePaths=/gone\nEnvironment=\"BATON_ID=a b\" \\\n BATON_LOGLEVEL=x",
+		"lib/baton.service.d/2.conf": "[Service]\nReadWritePaths=\nReadWritePaths = %S/one '/a b'\n#User=nobody",
+		"etc/baton.service.d/3.conf": fmt.Sprintf("[Service]\nEnvironmentFile=-%s/env\nLoadCredential=p:%[1]s/p", dir),
 		"env":                        "BATON_PHRASE=\"two words\"\nBATON_LEAD=last",
 		"p":                          "two words\n",
 	} {

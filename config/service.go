@@ -14,6 +14,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/coreos/go-systemd/v22/unit"
 )
 
 // Service describes the systemd unit, including its drop-ins, that runs a node with a given config file. CLI commands
@@ -23,7 +25,7 @@ type Service struct {
 	// Unit is the name of the unit, such as "baton.service".
 	Unit string
 
-	settings map[string][]string // values of each setting; an empty assignment resets them
+	settings map[string][]string // values of each setting in [Service]; an empty assignment resets them
 	env      map[string]string
 }
 
@@ -40,13 +42,13 @@ func (p Program) serviceOf(path string) Service {
 // readService reads a unit and its drop-ins from dirs. A file in a later directory overrides a file with the same name
 // in an earlier directory, as in systemd.unit(5). We parse the files instead of asking systemd, because commands must
 // also work from a rescue system.
-func readService(dirs []string, unit string) Service {
+func readService(dirs []string, name string) Service {
 	texts := map[string]string{} // keyed by drop-in name, or "" for the unit file
 	for _, dir := range dirs {
-		if text, _ := os.ReadFile(filepath.Join(dir, unit)); len(text) > 0 { // a masked unit is empty
+		if text, _ := os.ReadFile(filepath.Join(dir, name)); len(text) > 0 { // a masked unit is empty
 			texts[""] = string(text)
 		}
-		dropIns, _ := filepath.Glob(filepath.Join(dir, unit+".d", "*.conf"))
+		dropIns, _ := filepath.Glob(filepath.Join(dir, name+".d", "*.conf"))
 		for _, path := range dropIns {
 			text, _ := os.ReadFile(path) // treat an unreadable file as empty
 			texts[filepath.Base(path)] = string(text)
@@ -55,14 +57,19 @@ func readService(dirs []string, unit string) Service {
 	if texts[""] == "" {
 		return Service{}
 	}
-	s := Service{Unit: unit, settings: map[string][]string{}, env: map[string]string{}}
+	s := Service{Unit: name, settings: map[string][]string{}, env: map[string]string{}}
 	expand := strings.NewReplacer("\\\n", " ", "%%", "%", "%d", s.CredentialsDir(), "%S", "/var/lib", "%E", "/etc")
 	for _, file := range slices.Sorted(maps.Keys(texts)) {
-		for line := range strings.Lines(expand.Replace(texts[file])) {
-			if key, value := cutAssignment(line); value == "" {
-				delete(s.settings, key)
+		// Ignore errors: systemd also stops at a malformed section header, and keeps the settings before it.
+		options, _ := unit.DeserializeOptions(strings.NewReader(dropIgnoredLines(texts[file])))
+		for _, o := range options {
+			if o.Section != "Service" {
+				continue
+			}
+			if value := strings.TrimSpace(expand.Replace(o.Value)); value == "" {
+				delete(s.settings, o.Name)
 			} else {
-				s.settings[key] = append(s.settings[key], value)
+				s.settings[o.Name] = append(s.settings[o.Name], value)
 			}
 		}
 	}
@@ -70,9 +77,25 @@ func readService(dirs []string, unit string) Service {
 	return s
 }
 
-func cutAssignment(line string) (key, value string) {
-	key, value, _ = strings.Cut(line, "=")
-	return strings.TrimSpace(key), strings.TrimSpace(value)
+// dropIgnoredLines removes the lines of a unit file that package unit treats differently from systemd. That package
+// takes a comment between continuation lines for part of the value, and gives up on the rest of the file at a line that
+// lacks "=" or is very long.
+func dropIgnoredLines(text string) string {
+	var kept strings.Builder
+	continued := false
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
+		if strings.IndexAny(line, "#;") == 0 {
+			continue
+		}
+		valid := continued || strings.HasPrefix(line, "[") || strings.Contains(line, "=")
+		if !valid || len(line) >= unit.SYSTEMD_LINE_MAX {
+			line = ""
+		}
+		kept.WriteString(line + "\n")
+		continued = strings.HasSuffix(line, `\`)
+	}
+	return kept.String()
 }
 
 func (s Service) readEnvironment() {
@@ -83,7 +106,8 @@ func (s Service) readEnvironment() {
 	for _, path := range s.settings["EnvironmentFile"] {
 		text, _ := os.ReadFile(strings.TrimPrefix(path, "-")) // ignore errors: often only root can read it
 		for line := range strings.Lines(string(text)) {
-			name, value := cutAssignment(line)
+			name, value, _ := strings.Cut(line, "=")
+			name, value = strings.TrimSpace(name), strings.TrimSpace(value)
 			if strings.IndexAny(value, `"'`) == 0 {
 				value = unquote(value)
 			}
