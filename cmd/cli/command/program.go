@@ -21,7 +21,7 @@ type Program struct {
 	operator.Binary
 	modules []Module
 	version string   // set by the linker, or ""
-	renamed []string // value of the hidden --versions flag
+	renamed []string // value of the hidden --versions flag, which exists only with the demo module
 }
 
 // New returns a Program. It takes the same arguments as [Main].

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -75,9 +76,12 @@ func newRoot(p *Program) *cobra.Command {
 			return p.useDefaultConfig(cmd)
 		},
 	}
-	root.PersistentFlags().StringSliceVar(&p.renamed, "versions", nil,
-		"for demos: register the application under these version names, latest first")
-	cobra.CheckErr(root.PersistentFlags().MarkHidden("versions"))
+	// `demo --upgrade` and the chaos tool use --versions to upgrade a chain without building a second binary.
+	if slices.Contains(p.ModuleNames, "demo") {
+		root.PersistentFlags().StringSliceVar(&p.renamed, "versions", nil,
+			"for demos: register the application under these version names, latest first")
+		cobra.CheckErr(root.PersistentFlags().MarkHidden("versions"))
+	}
 	docs := flagset.Group("docs", "Generate the documentation for baton's packages", newDocsManCmd(p))
 	docs.Hidden = true
 	root.AddCommand(docs)
