@@ -191,7 +191,7 @@ func (f *failing) fail(text string)                  { f.text = text; panic(f) }
 func TestFaultsAreNamed(t *testing.T) {
 	for how, want := range map[string]string{
 		"clock": `the key "now"`, "chance": `the key "chance"`, "map": `the key "first"`, "event": "event 0",
-		"refusal": "not at", "zone": `the key "day"`,
+		"refusal": "not at",
 	} {
 		text := failureOf(t, newMarket(), options(), func(c *Chain) {
 			if how == "refusal" {

@@ -93,8 +93,8 @@ func (c *Chain) checkAtEnd() {
 // map with two entries is iterated in its less common order only one time in eight.
 const rounds = 100
 
-// again checks for nondeterminism by calling fn c.rounds times, and then on a different date and in different time
-// zones. If fn returns an error, the test fails.
+// again checks for nondeterminism by calling fn c.rounds times, and then on a different date. Under
+// [CheckTimeZones], it also calls fn in different time zones. If fn returns an error, the test fails.
 func (c *Chain) again(fn func() error) {
 	c.t.Helper()
 	var err error
@@ -104,7 +104,7 @@ func (c *Chain) again(fn func() error) {
 	if err == nil {
 		c.otherDate(func() { err = fn() })
 	}
-	if err == nil {
+	if err == nil && inZoneSubprocess() {
 		err = inOtherZones(fn)
 	}
 	if err != nil {

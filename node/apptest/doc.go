@@ -15,12 +15,11 @@
 // # Testing without a cluster
 //
 // [New] runs the application without any nodes, and builds one block per transaction. To check that the application is
-// deterministic, it executes each transaction several times, including on a different date and in different time
-// zones. If the results differ, the test fails and reports the affected state key. That means that the application
-// depends on the clock, the local time zone, random numbers or Go map iteration order, and real nodes would disagree
-// about its state. Scheduled messages and migrations are checked in the same way. The check briefly changes
-// time.Local, which parallel tests may observe. When the test ends, the whole chain is replayed to detect state kept
-// in Go variables, such as a cache.
+// deterministic, it executes each transaction several times, including on a different date. If the results differ, the
+// test fails and reports the affected state key. That means that the application depends on the clock, random numbers
+// or Go map iteration order, and real nodes would disagree about its state. Scheduled messages and migrations are
+// checked in the same way. When the test ends, the whole chain is replayed to detect state kept in Go variables, such
+// as a cache. Call [CheckTimeZones] to also detect a dependence on the local time zone.
 //
 // The test also fails if a version of the application omits one of its maps from [chain.Uses] or cannot read one of
 // them, even in a transaction that the test expects to be rejected. A warning is logged for each call that uses more

@@ -3,8 +3,6 @@ package apptest
 import (
 	"cmp"
 	"errors"
-	"fmt"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -131,33 +129,3 @@ func atOtherDate(t *testing.T, fn func()) {
 		fn()
 	})
 }
-
-// zones holds the time zones used for determinism checks, and a mutex that is global because time.Local is. At any
-// instant, at least one of the two zones is on a different date than UTC. They are created before any test starts,
-// because other goroutines may read them through time.Local.
-var zones = struct {
-	sync.Mutex
-	others []*time.Location
-}{others: []*time.Location{time.FixedZone("WEST", -(11*60+30)*60), time.FixedZone("EAST", (13*60+45)*60)}}
-
-// inOtherZones calls fn once with time.Local set to each of two unusual time zones, and stops at the first error.
-func inOtherZones(fn func() error) error {
-	zones.Lock()
-	defer zones.Unlock()
-	defer setZone(time.Local)
-	for _, zone := range zones.others {
-		setZone(zone)
-		if err := fn(); err != nil {
-			return fmt.Errorf("%w (the second execution used a different local time zone)", err)
-		}
-	}
-	return nil
-}
-
-// setZone changes the local time zone. The only way to do that in Go is to assign time.Local, which races with
-// time.Now calls in parallel tests. The race is harmless: the write is a single word, so a reader sees either the old
-// zone or the new zone.
-//
-//go:norace
-//go:noinline
-func setZone(zone *time.Location) { time.Local = zone }

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -120,31 +119,6 @@ func TestClockOfAChain(t *testing.T) {
 	}
 }
 
-// The determinism check changes the local time zone while parallel tests may be reading it. This must not trigger the
-// race detector in the user's tests.
-func TestOtherZoneBesideOtherGoroutines(t *testing.T) {
-	local, stop := time.Local, make(chan struct{})
-	var reader sync.WaitGroup
-	reader.Go(func() {
-		for {
-			select {
-			case <-stop:
-				return
-			default:
-				_ = time.Now().String()
-			}
-		}
-	})
-	New(t, newBank("1"), Options{}).Send("ann", open{0, 1})
-	close(stop)
-	reader.Wait()
-	zones.Lock()
-	defer zones.Unlock()
-	if time.Local != local {
-		t.Errorf("the zone stays %v", time.Local)
-	}
-}
-
 // failureOf runs test on a new Chain, and returns its failure message.
 func failureOf(t *testing.T, app chain.App, o Options, test func(c *Chain)) string {
 	t.Helper()
@@ -177,7 +151,7 @@ func outcomeOf(t *testing.T, app chain.App, o Options, test func(c *Chain)) *fai
 func TestFaultsOfScheduledAreNamed(t *testing.T) {
 	app := newBank("1")
 	for how, want := range map[string]string{
-		"clock": `the key "now"`, "map": `the key "first"`, "zone": "time zone", "time": "timer 1",
+		"clock": `the key "now"`, "map": `the key "first"`, "time": "timer 1",
 	} {
 		text := failureOf(t, app, Options{}, func(c *Chain) {
 			c.Send("ann", later{how})

@@ -22,6 +22,7 @@ func options() apptest.Options {
 }
 
 func TestBuyTakesTheCheapestOffers(t *testing.T) {
+	apptest.CheckTimeZones(t)
 	c := apptest.New(t, New(), options())
 	c.Send("ann", Offer{Asset: "gold", Count: 10, Price: 30})
 	c.Send("ann", Offer{Asset: "gold", Count: 10, Price: 20})
