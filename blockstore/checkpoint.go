@@ -191,9 +191,14 @@ func (s *Store) clearPartialCheckpoint(last Checkpoint) (*backgroundWrite, error
 func (s *Store) Checkpoints() ([]Checkpoint, error) { return checkpoints(s.db, 1<<31) }
 
 // checkpoints returns at most limit checkpoints, oldest first.
-func checkpoints(db pebble.Reader, limit int) (out []Checkpoint, err error) {
+func checkpoints(db pebble.Reader, limit int) ([]Checkpoint, error) {
+	return checkpointsFrom(db, 0, limit)
+}
+
+// checkpointsFrom is like checkpoints, but skips the sequence numbers below seq.
+func checkpointsFrom(db pebble.Reader, seq uint64, limit int) (out []Checkpoint, err error) {
 	it, err := db.NewIter(&pebble.IterOptions{
-		LowerBound: []byte{spaceCheckpoint},
+		LowerBound: seqKey(spaceCheckpoint, seq),
 		UpperBound: []byte{spaceCheckpoint + 1},
 	})
 	if err != nil {
@@ -208,6 +213,16 @@ func checkpoints(db pebble.Reader, limit int) (out []Checkpoint, err error) {
 		out = append(out, c)
 	}
 	return out, it.Error()
+}
+
+// OldestCheckpoint returns the oldest of the latest n checkpoints, or the zero value if there is no checkpoint.
+func (s *Store) OldestCheckpoint(n int) (Checkpoint, error) {
+	next := s.summary.Load().checkpoint.Seq + 1
+	list, err := checkpointsFrom(s.db, next-min(next, uint64(n)), 1)
+	if len(list) == 0 {
+		return Checkpoint{}, err
+	}
+	return list[0], err
 }
 
 // countUpTo counts the keys in the range [from, to), stopping at limit.
