@@ -48,7 +48,7 @@ type Config struct {
 	Limits settings.Limits `json:"limits"`
 	// State configures how the state is stored.
 	State settings.State `json:"state"`
-	// Retention configures how many blocks are kept.
+	// Retention configures how long blocks and their receipts are kept.
 	Retention settings.Retention `json:"retention"`
 	// Scrub configures the background check for corrupt data.
 	Scrub settings.Scrub `json:"scrub"`

@@ -218,8 +218,8 @@ func TestParseRefuses(t *testing.T) {
 		{"state.keep", 0, "state.keep is 0"},
 		{"state.archive", 1, "state.archive"},
 		{"state.checkpoint_blocks", 0, "state.checkpoint_blocks is 0"},
-		{"retention.blocks", 10, "retention.blocks is 10: want 1000"},
-		{"retention.receipts", "23h", "at least 24h"},
+		{"retention.period", "-1h", "a positive duration"},
+		{"retention.period", "23h", "at least 24h"},
 		{"api.hosts", []any{"node1.example.com", "10.0.0.1"}, ""},
 		{"api.hosts", []any{"node1.example.com:7002"}, "api.hosts[0] is"},
 		{"api.hosts", "node1", "api.hosts"},
@@ -365,6 +365,19 @@ func TestEnvironmentOverrides(t *testing.T) {
 	}
 	if p := cfg.Paths(); p.DataDir != "/var/lib/baton" || p.MetaDir != "/etc/baton/meta" {
 		t.Errorf("paths = %+v", p)
+	}
+}
+
+func TestUnsafeRetentionPeriod(t *testing.T) {
+	for name, allowed := range map[string]bool{"BATON_RETENTION_PERIOD": false, "BATON_UNSAFE_RETENTION_PERIOD": true} {
+		env := map[string]string{name: "5s"}
+		cfg, err := baton.Parse(validJSON(t), "/etc/baton", func(name string) string { return env[name] })
+		if (err == nil) != allowed {
+			t.Fatalf("%s=5s: %v", name, err)
+		}
+		if allowed && cfg.Retention != settings.UnsafeRetention(5*time.Second) {
+			t.Errorf("%s=5s: retention = %+v", name, cfg.Retention)
+		}
 	}
 }
 

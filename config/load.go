@@ -15,12 +15,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/go-viper/mapstructure/v2"
 	"github.com/spf13/viper"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -163,6 +165,10 @@ func decodeOptions(dc *mapstructure.DecoderConfig) {
 	dc.DecodeHook = mapstructure.TextUnmarshallerHookFunc()
 }
 
+// unsafeRetention names the environment variable, such as BATON_UNSAFE_RETENTION_PERIOD, with which tests give a real
+// process a [settings.UnsafeRetention]. It is deliberately not a config key.
+const unsafeRetention = "unsafe.retention.period"
+
 // override applies environment variables to the matching keys of cfg.
 func (p Program) override(cfg *Config, getenv func(string) string) error {
 	var problems []error
@@ -173,6 +179,13 @@ func (p Program) override(cfg *Config, getenv func(string) string) error {
 				problems = append(problems, fmt.Errorf("environment variable %s (%s): %w", p.EnvName(key), key, err))
 			}
 		}
+	}
+	if name := p.EnvName(unsafeRetention); getenv(name) != "" {
+		period, err := time.ParseDuration(getenv(name))
+		if err != nil {
+			problems = append(problems, fmt.Errorf("environment variable %s: %w", name, err))
+		}
+		cfg.Retention = settings.UnsafeRetention(period)
 	}
 	return errors.Join(problems...)
 }
@@ -219,7 +232,7 @@ func (v Variable) origin() string {
 // Variables returns the environment variables with the program's prefix, sorted by name. It includes both the
 // variables that [Program.Load] applied to c and the variables that it ignored because they match no key.
 func (p Program) Variables(c *Config) []Variable {
-	keys := map[string]string{}
+	keys := map[string]string{p.EnvName(unsafeRetention): "retention.period"}
 	for key := range c.Values() {
 		keys[p.EnvName(key)] = key
 	}

@@ -65,6 +65,7 @@ func (c *Config) validateProcessor(p *settings.Problems) {
 		p.Add("upstream", c.Upstream, "no value: only a node without the role %q has upstream nodes", RoleProcessor)
 	}
 	p.OneOf("lead", c.Lead, LeadAny, LeadLast)
+	c.Retention.CheckProcessor(p)
 	c.validateRaftify(p)
 	c.validatePeers(p)
 	c.validateListeners(p)

@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -78,20 +79,16 @@ func TestLateClientPaysOnce(t *testing.T) {
 // TestReceiptsAreKeptForATime verifies that receipts are kept for the configured retention period, however many blocks
 // follow.
 func TestReceiptsAreKeptForATime(t *testing.T) {
-	if testing.Short() {
-		t.Skip("too long for -short")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 1, func(cfg *Config) {
-			cfg.Retention.Blocks = 1000
-			cfg.Retention.Receipts = settings.Duration(24 * time.Hour)
+			cfg.Retention.Period = settings.Duration(24 * time.Hour)
 		})
 		store := c.nodes[0].store
 		for _, step := range []struct {
 			later  time.Duration
 			blocks int
 			oldest block.Height // the oldest block that still has receipts
-		}{{0, 7, 1}, {23 * time.Hour, 1030, 1}, {2 * time.Hour, 20, 8}} {
+		}{{0, 7, 1}, {23 * time.Hour, 100, 1}, {2 * time.Hour, 20, 7}} {
 			c.moveClock(0, step.later)
 			for range step.blocks {
 				c.pay(0, 1)
@@ -102,4 +99,15 @@ func TestReceiptsAreKeptForATime(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestProcessorKeepsBlocksForADay(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.Retention.Period = settings.Duration(23 * time.Hour)
+	if _, err := New(cfg); err == nil || !strings.Contains(err.Error(), "retention.period") {
+		t.Errorf("a processor with a retention period of 23 hours: %v", err)
+	}
+	if err := cfg.Config.Validate(); err != nil {
+		t.Errorf("the minimum also applies to replicas: %v", err)
+	}
 }

@@ -84,4 +84,7 @@ type ImportedHistory struct {
 	Blocks uint64 `json:"blocks"`
 	// From is the oldest height from which the node now stores every block and its events.
 	From block.Height `json:"from"`
+	// RetainsFrom is the oldest height within the node's retention period. The import is complete if From is not
+	// above it.
+	RetainsFrom block.Height `json:"retains_from,omitempty"`
 }

@@ -108,7 +108,7 @@ type NodeReport struct {
 	// Base is the oldest height from which the node stores every block, or 0 if it stores none. Old blocks whose
 	// events the node is still fetching do not count.
 	Base block.Height `json:"base,omitempty"`
-	// RetainsFrom is the oldest height that the node's retention settings keep.
+	// RetainsFrom is the oldest height within the node's retention period.
 	RetainsFrom block.Height `json:"retains_from,omitempty"`
 	// Backup is the latest backup that the node knows about.
 	Backup Backup `json:"backup,omitzero"`

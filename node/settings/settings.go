@@ -100,8 +100,7 @@ const (
 	maxQueue      = 1 << 24
 	minCacheBytes = 1 << 20
 	maxCacheBytes = min(1<<40, math.MaxInt)
-	minRetention  = 1000           // blocks; lets a node catch up after a short outage
-	minReceipts   = 24 * time.Hour // a client that was offline overnight can still get its receipt
+	minRetention  = 24 * time.Hour // a client that was offline overnight can still get its receipt
 )
 
 // API is the api section.

@@ -48,12 +48,3 @@ func TestValidate(t *testing.T) {
 		}
 	}
 }
-
-func TestLowestBlock(t *testing.T) {
-	for _, c := range [][3]block.Height{{0, 5000, 1}, {1000, 0, 1}, {1000, 1000, 1}, {1000, 1001, 2}} {
-		r := Retention{Blocks: int(c[0])}
-		if got := r.LowestBlock(c[1]); got != c[2] {
-			t.Errorf("%d blocks up to %d begin at %d, want %d", c[0], c[1], got, c[2])
-		}
-	}
-}

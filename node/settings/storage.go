@@ -16,7 +16,8 @@ import (
 
 // State is the state section.
 type State struct {
-	// Keep is the number of state checkpoints that remain readable on disk. Older checkpoints are deleted.
+	// Keep is the number of state checkpoints that remain readable on disk. Older checkpoints are deleted. The
+	// blocks since the oldest of these checkpoints are never pruned.
 	Keep int `json:"keep" unit:"states"`
 	// Archive keeps every state checkpoint, regardless of state.keep.
 	Archive bool `json:"archive"`
@@ -44,38 +45,36 @@ func (s *Sections) MapOptions() []merkle.Option {
 	}
 }
 
-// Retention is the retention section. The zero value keeps all blocks and receipts.
+// Retention is the retention section. The zero value keeps all blocks.
 type Retention struct {
-	// Blocks is the number of recent blocks to keep, along with their signatures, or 0 to keep all blocks. If a node
-	// is offline for so long that every other node has pruned the blocks that it missed, it can catch up only from a
-	// state snapshot.
-	Blocks int `json:"blocks" unit:"blocks"`
-	// Receipts is how long the transactions of a pruned block can still be looked up. The minimum is "24h", and "0s"
-	// or "off" keeps receipts forever. Resending a transaction whose receipt has been pruned fails with receipt_gone.
-	// Prune receipts only if the application uses order IDs to reject duplicate payments. Without them, even a single
-	// client process can be left with outcomes that stay unknown forever, because its next call reuses the nonce of a
-	// call that timed out.
-	Receipts Duration `json:"receipts"`
+	// Period is how long the node keeps each block, together with its receipts and events. "0s" or "off" keeps them
+	// forever, and the minimum on a processor is "24h". Age is measured from the time of the latest final block, not
+	// from the node's clock. Resending a transaction whose block every member has pruned fails with receipt_gone, and
+	// its outcome stays unknown, so set a period only if the application uses order IDs to reject duplicate payments.
+	Period Duration `json:"period"`
+	// UnsafeNoMinimum lets a processor use a period of less than a day. See [UnsafeRetention].
+	UnsafeNoMinimum bool `json:"-"`
+}
+
+// UnsafeRetention returns a retention section that is exempt from a processor's minimum period. It is only for tests:
+// after a brief outage, a client may never learn whether its payment was executed.
+func UnsafeRetention(period time.Duration) Retention {
+	return Retention{Period: Duration(period), UnsafeNoMinimum: true}
 }
 
 // Check validates the section and adds any problems to p.
 func (r *Retention) Check(p *Problems) {
-	if r.Blocks != 0 {
-		p.InRange("retention.blocks", r.Blocks, minRetention, math.MaxInt32)
-	}
-	if r.Receipts != 0 && (r.Blocks == 0 || r.Receipts.Std() < minReceipts) {
-		p.Add("retention.receipts", r.Receipts.Std(),
-			"off to keep all receipts, or at least 24h with retention.blocks also set")
+	if r.Period < 0 {
+		p.Add("retention.period", r.Period.Std(), "a positive duration, or off to keep all blocks")
 	}
 }
 
-// LowestBlock returns the height of the oldest block to keep when the latest final block is at height final. The
-// result is at least 1.
-func (r *Retention) LowestBlock(final block.Height) block.Height {
-	if keep := block.Height(r.Blocks); keep > 0 && final > keep {
-		return final - keep + 1
+// CheckProcessor adds a problem to p if the period is too short for a processor. A replica needs no minimum, because
+// it asks the processors for the receipts that it lacks.
+func (r *Retention) CheckProcessor(p *Problems) {
+	if r.Period > 0 && r.Period.Std() < minRetention && !r.UnsafeNoMinimum {
+		p.Add("retention.period", r.Period.Std(), "at least 24h on a processor, or off to keep all blocks")
 	}
-	return 1
 }
 
 // Scrub is the scrub section.

@@ -25,8 +25,8 @@ func TestRestoreUnderLoad(t *testing.T) {
 	}
 }
 
-// TestSnapshotsLeaveNoGapInBackups checks that the backups still contain every block if all nodes install a snapshot
-// between two backups. Installing a snapshot discards all of a node's blocks.
+// TestSnapshotsLeaveNoGapInBackups checks that the backups still contain every block if all nodes get an empty
+// data directory between two backups.
 func TestSnapshotsLeaveNoGapInBackups(t *testing.T) {
 	if testing.Short() || raceEnabled {
 		t.Skip("too long for -short and -race")
@@ -43,9 +43,8 @@ func TestSnapshotsLeaveNoGapInBackups(t *testing.T) {
 			return res.Newest
 		}
 		saved := backUp(p.leader()).Height
-		// Produce more blocks than the retention period keeps, plus the extra blocks that the last backfill batch may
-		// add.
-		d.mark(retainedBlocks + 400)
+		d.mark(400) // more than the last backfill batch may fetch beyond the retention period
+		d.expireBlocks()
 		for _, m := range p.machines {
 			p.shutDown(m)
 			m.empty()
@@ -79,7 +78,9 @@ func TestPruningWaitsForBackups(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d.mark(retainedBlocks + 100)
+		d.mark(50)
+		expired := d.receipts[len(d.receipts)-1].Height
+		d.expireBlocks()
 		p.restart(saved)
 		p.await("the node prunes what is saved", func() bool {
 			return saved.node() != nil && saved.node().Status().Base == res.Newest.Height+1
@@ -95,6 +96,9 @@ func TestPruningWaitsForBackups(t *testing.T) {
 		p.await("a node whose disk is full prunes", func() bool {
 			return unsaved.node() != nil && unsaved.node().Status().Base > res.Newest.Height+1
 		})
+		if base := unsaved.node().Status().Base; base > expired {
+			p.problem("%s has pruned up to %d, but only the blocks up to %d have expired", unsaved.id, base, expired)
+		}
 		if _, warns := health.Find(saved.node().Status().Problems, api.ReasonBackup); warns {
 			p.problem("%s warns of a new backup", saved.id)
 		}

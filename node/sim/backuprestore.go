@@ -18,12 +18,13 @@ import (
 	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // This file simulates an operator who backs up and restores a cluster as described in node/docs/BACKUP.md.
 
-// retainedBlocks is the smallest block retention that a node accepts.
-const retainedBlocks = 1000
+// restoreRetention is the retention period of nodes that prune in a restoreScenario.
+const restoreRetention = time.Minute
 
 // restoreScenario holds the state of one backup-and-restore scenario.
 type restoreScenario struct {
@@ -52,7 +53,11 @@ func (c *cluster) restoreAll(f *Fault, m, other *machine) {
 	recovers := f.Force < 0.15 || f.Force > 0.7
 	d.setUp(prunes)
 	if prunes {
-		d.mark(retainedBlocks + 100)
+		for _, t := range c.traffic {
+			t.ExpectPruning()
+		}
+		d.mark(50)
+		d.expireBlocks()
 		c.restart(other)
 	}
 	d.store.setFailures(oneOf(d.rng, 0, 3, 7))
@@ -154,11 +159,18 @@ func (d *restoreScenario) setUp(prunes bool) {
 		d.shutDown(m)
 		m.config.BackedUp = true
 		if prunes {
-			m.config.Retention.Blocks = retainedBlocks
+			m.config.Retention = settings.UnsafeRetention(restoreRetention)
 		}
 		m.start()
 		d.await(m.id+" votes again", d.allVote)
 	}
+}
+
+// expireBlocks extends the chain until neither the retention period nor a checkpoint keeps the existing blocks.
+func (d *restoreScenario) expireBlocks() {
+	<-time.After(restoreRetention)
+	state := d.machines[0].config.State
+	d.mark((state.Keep + 1) * state.CheckpointBlocks)
 }
 
 // mark submits count transactions that emit an event, waiting for each to become final, and records their receipts.
@@ -273,7 +285,7 @@ func (d *restoreScenario) writeFiles(state *backup.State) {
 		*m.config = d.withNewKey(*m.config)
 		m.config.ProcessorKey = state.Signer
 		m.config.ProcessorKeyFrom = max(state.SignerFrom, 1)
-		m.config.Retention.Blocks = 0
+		m.config.Retention = settings.Retention{} // the final checks need the whole chain
 		m.config.BackedUp = false
 	}
 	for _, m := range d.machines {

@@ -54,6 +54,7 @@ type cluster struct {
 	retired   []*machine // processors that were replaced by other machines
 	intruder  intruder
 	calendar  calendar
+	archive   blockArchive // empty unless Plan.Retention is set
 	nodeKeys  int          // number of node keys that operators have generated
 	index     Indexer      // the first replica's indexer, or nil
 	external  *external    // nil without a bridge
@@ -155,6 +156,9 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 		cfg.Raftify.MaxNodes, cfg.Raftify.Expect, cfg.Raftify.Encrypt = o.Plan.Nodes, o.Plan.Nodes, make([]byte, 32)
 		cfg.API.Listen, cfg.API.Page, cfg.Sync.Listen = m.apiAddr(), false, m.readersAddr()
 		smallLimits(&cfg.Sections)
+		if o.Plan.Retention > 0 {
+			shortenRetention(&cfg.Sections, o.Plan.Retention)
+		}
 		cfg.Logger = c.logger(m.id)
 		if o.Tune != nil {
 			o.Tune(&cfg)
@@ -226,6 +230,11 @@ func (c *cluster) openNode(p *process, cfg node.Config) (server, error) {
 	}
 	if c.external != nil {
 		if err := c.external.attach(n, &cfg); err != nil {
+			return nil, errors.Join(err, n.Close())
+		}
+	}
+	if c.plan.Retention > 0 {
+		if err := c.attachArchiver(n); err != nil {
 			return nil, errors.Join(err, n.Close())
 		}
 	}

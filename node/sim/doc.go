@@ -64,8 +64,8 @@
 //   - Computation takes no virtual time, so these tests say nothing about performance.
 //   - The database's log and directory fsyncs are never slow and never fail, because with the standard runtime virtual
 //     time stops while a goroutine waits for a mutex.
-//   - No run lasts as long as a retention period. To simulate a late client, the nodes hide old receipts instead of
-//     pruning them.
+//   - No run lasts as long as a real retention period. Nodes prune only in the restore scenario and in tests that set
+//     [Plan.Retention], with periods of a minute or less.
 //   - A frozen process only pauses when it next reads a clock or receives something.
 //   - Kernels, real disks, signals and the admin socket are not covered here, but by scripts/chaos.
 package sim

@@ -25,6 +25,10 @@ type Plan struct {
 	Rate     float64       // operations per second that the clients attempt
 	For      time.Duration // length of the period in which faults are injected
 	Faults   []Fault       // sorted by time
+
+	// Retention is the processors' retention period, or 0 for forever. A plan that sets it cannot contain a bridge or
+	// a recovery, which need the old blocks.
+	Retention time.Duration
 }
 
 // Fault is one scheduled fault in a [Plan].
@@ -181,6 +185,9 @@ func (p *Plan) String() string {
 	var b strings.Builder
 	if p.Bridge {
 		b.WriteString("a bridge, ")
+	}
+	if p.Retention > 0 {
+		fmt.Fprintf(&b, "a retention period of %v, ", p.Retention)
 	}
 	if p.Dated {
 		b.WriteString("an application that reads the date, ")

@@ -198,7 +198,7 @@ func (c *cluster) judge(ctx context.Context, r *Report) []*judge.Verdict {
 			complete.Fail("%v", err)
 			return all
 		}
-		nodes = append(nodes, judge.Source{ID: c.all()[i].id, Client: cl})
+		nodes = append(nodes, c.all()[i].source(cl))
 	}
 	limited, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()

@@ -31,8 +31,8 @@ var senderSeeds = flag.String("sender-seeds", "1-6", "range of seeds for TestSen
 
 // TestSenders checks the exactly-once guarantees of client.Sender (T7). Payment services, with and without a
 // persistence hook, share accounts on a chain with fees. They send identical payments and overdrafts, and crash and
-// resume, while the cluster suffers the same faults as in TestSimulation. With an even seed, the nodes also lose their
-// receipts. Every caller's result must agree with the final chain.
+// resume, while the cluster suffers the same faults as in TestSimulation. With an even seed, the nodes also prune their
+// blocks. Every caller's result must agree with the final chain.
 func TestSenders(t *testing.T) {
 	if testing.Short() || raceEnabled {
 		t.Skip("too long for -short and -race")
@@ -75,7 +75,6 @@ type senderRun struct {
 	ctx      context.Context
 	random   *random
 	calm     atomic.Bool // set when fault injection into the services has ended
-	pruning  atomic.Bool // set once hideReceipts should take effect
 	dropNext atomic.Bool // silently drop the next submission
 	workers  sync.WaitGroup
 
@@ -109,7 +108,7 @@ func runSenders(t *testing.T, seed uint64, breaks ...string) (problems string, c
 			c: app.c, ctx: ctx, random: newRandom(seed, 0), counts: map[string]int{},
 			sent: map[block.Hash]*block.Tx{}, noReplay: map[block.Hash]bool{},
 		}
-		r.play(r.newServices(rich), r.newServices(poor), r.newService(bank, false), seed%2 == 0)
+		r.play(r.newServices(rich), r.newServices(poor), r.newService(bank, false))
 		r.check()
 		cancel()
 		r.workers.Wait()
@@ -125,6 +124,9 @@ func runSenders(t *testing.T, seed uint64, breaks ...string) (problems string, c
 func drawSenderPlan(seed uint64) *Plan {
 	p := DrawPlan(seed, senderFaultsFor, "burst", "large", "late-client", "failing-disk", "full-disk")
 	p.Bridge = false
+	if seed%2 == 0 {
+		p.Retention = 200 * time.Millisecond
+	}
 	p.Faults = slices.DeleteFunc(p.Faults, func(f Fault) bool {
 		return slices.ContainsFunc(bridgeKinds, func(k faultKind) bool { return k.name == f.Kind })
 	})
@@ -153,7 +155,8 @@ func ledgerWithFee(o Options, balances map[chain.PublicKey]uint64) *Application 
 // play runs the services while the plan's faults are injected. The rich account can always pay its fees. The poor
 // account receives only small top-ups, so it often cannot pay for a no-op, and a payment that it could not afford may
 // soon become valid.
-func (r *senderRun) play(rich, poor []*service, bank *service, prune bool) {
+func (r *senderRun) play(rich, poor []*service, bank *service) {
+	prune := r.c.plan.Retention > 0
 	shop := publicKey(newKey(r.c.seed, 20, 3))
 	accounts := [][]*service{rich, poor}
 	r.repeat(500*time.Millisecond, func() {
@@ -178,10 +181,6 @@ func (r *senderRun) play(rich, poor []*service, bank *service, prune bool) {
 			<-time.After(r.upTo(2 * time.Second))
 			s.start()
 		})
-	}
-	if prune {
-		r.c.after(senderFaultsFor/2, func() { r.pruning.Store(true) })
-		r.repeat(time.Second, r.hideReceipts)
 	}
 	time.AfterFunc(senderFaultsFor, func() { r.calm.Store(true) })
 	r.c.injectFaults()
@@ -216,7 +215,11 @@ func (r *senderRun) resumeAfterPruning(s *service, shop ed25519.PublicKey) {
 	o := r.place(s, shop, equalAmount, true)
 	r.settle()
 	r.c.await("I14: all nodes have the same height", r.c.settled())
-	r.hideReceipts()
+	paidBy := r.c.machines[0].height()
+	r.c.await("the order's block is pruned", func() bool {
+		r.place(s, shop, equalAmount, true) // only new blocks make a block older
+		return !r.settle() || r.c.pruned(paidBy)
+	})
 	r.mu.Lock()
 	o.state = orderOpen
 	r.mu.Unlock()
@@ -284,21 +287,6 @@ func (r *senderRun) ordersIn(state orderState) []*order {
 	return slices.DeleteFunc(slices.Clone(r.orders), func(o *order) bool { return o.state != state })
 }
 
-// hideReceipts makes the running nodes behave as if they had pruned all existing receipts. It does nothing until
-// r.pruning is set.
-func (r *senderRun) hideReceipts() {
-	leader := r.c.leader()
-	if !r.pruning.Load() || leader == nil {
-		return
-	}
-	below := leader.height() + 1
-	for _, m := range r.c.machines {
-		if n := m.node(); n != nil {
-			n.HideReceipts(below)
-		}
-	}
-}
-
 // replay resubmits every transaction that was ever sent, except those in r.noReplay.
 func (r *senderRun) replay() {
 	r.mu.Lock()
@@ -344,7 +332,7 @@ func (r *senderRun) check() {
 	c.await("I14: all nodes have the same height", c.settled())
 	var nodes []judge.Source
 	for i, url := range c.urls() {
-		nodes = append(nodes, judge.Source{ID: c.all()[i].id, Client: r.newClient([]string{url}, c.http)})
+		nodes = append(nodes, c.all()[i].source(r.newClient([]string{url}, c.http)))
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, recoveryLimit)
 	defer cancel()

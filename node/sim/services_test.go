@@ -210,8 +210,9 @@ func (r *senderRun) RoundTrip(req *http.Request) (*http.Response, error) {
 	case r.faultStrikes():
 		if resp, err := deliver(req.Context()); err == nil {
 			_ = resp.Body.Close()
-			// Hide the receipt before the client asks again.
-			r.hideReceipts() //nolint:contextcheck // not part of the request
+			if r.c.plan.Retention > 0 { // give the nodes time to prune the receipt before the client asks again
+				<-time.After(r.upTo(2 * time.Second))
+			}
 		}
 	default:
 		return deliver(req.Context())

@@ -76,8 +76,8 @@ func (c *cluster) checkTime() *judge.Verdict {
 	return v
 }
 
-// payLate simulates a client that misses the response to a payment, goes offline, and resends the payment after the
-// running nodes have discarded its receipt. At most one such client exists at a time.
+// payLate simulates a client that misses the response to a payment, goes offline, and resends the payment. If the
+// processors prune, it stays offline until its receipt is gone. At most one such client exists at a time.
 func (c *cluster) payLate(f *Fault, _, _ *machine) {
 	if !c.lateClient.CompareAndSwap(false, true) {
 		return
@@ -89,10 +89,8 @@ func (c *cluster) payLate(f *Fault, _, _ *machine) {
 		defer cancel()
 		clients.PayLate(ctx, func(lost client.Receipt) {
 			<-time.After(f.For)
-			for _, m := range c.machines {
-				if n := m.node(); n != nil {
-					n.HideReceipts(lost.Height + 1)
-				}
+			if c.plan.Retention > 0 {
+				c.await("the late client's block is pruned", func() bool { return c.pruned(lost.Height) })
 			}
 		})
 	})

@@ -18,10 +18,14 @@ var timeFaults = []struct{ kind, rule, broken string }{
 // returns the violations.
 func violationsOf(t *testing.T, kind string, breaks ...string) string {
 	t.Helper()
-	return violationsOfPlan(t, &Plan{
+	plan := &Plan{
 		Nodes: 3, Rate: 10, For: 3 * time.Second,
 		Faults: []Fault{{ID: 1, At: 2 * time.Second, Kind: kind, On: atLeader, For: 3 * time.Second, Force: 0.5}},
-	}, breaks...)
+	}
+	if kind == "late-client" {
+		plan.Retention = time.Second
+	}
+	return violationsOfPlan(t, plan, breaks...)
 }
 
 func violationsOfPlan(t *testing.T, plan *Plan, breaks ...string) (text string) {

@@ -32,6 +32,9 @@ func newTraffic(o Options) (all []*traffic, fund map[string]uint64) {
 			Groups: groups, Members: members, Readers: 2, Bursts: members, Rate: o.Plan.Rate, Seed: o.Seed + i<<40,
 			Nondeterministic: o.Plan.Dated,
 		})
+		if o.Plan.Retention > 0 {
+			l.ExpectPruning()
+		}
 		maps.Copy(fund, l.Fund())
 		all = append(all, &traffic{Load: l})
 	}

@@ -216,8 +216,16 @@ func (b *syncBench) emptyFollower(ctx context.Context, s *system) (*catchUp, err
 	if err != nil {
 		return nil, err
 	}
+	var oldest, latest api.Block
+	if err := c.others.Nodes[0].GetJSON(ctx, requestTimeout, "/v1/blocks/latest", &latest); err != nil {
+		return nil, err
+	}
+	path := fmt.Sprint("/v1/blocks/", int(latest.Height)+1-b.blocks)
+	if err := c.others.Nodes[0].GetJSON(ctx, requestTimeout, path, &oldest); err != nil {
+		return nil, err
+	}
 	stopProcess(c.node.Process())
-	c.node.Env = []string{fmt.Sprint("BATON_RETENTION_BLOCKS=", b.blocks)}
+	c.node.Env = []string{fmt.Sprintf("BATON_UNSAFE_RETENTION_PERIOD=%dms", max(latest.Time-oldest.Time, 1))}
 	return c, os.RemoveAll(c.node.Data)
 }
 
@@ -252,26 +260,28 @@ func (c *catchUp) start(ctx context.Context) (cost, error) {
 }
 
 // awaitHistory waits until the node can vote again and has fetched the given number of blocks, with their events.
+// It waits for fewer blocks if new blocks have moved the oldest of them out of the retention period.
 func (c *catchUp) awaitHistory(ctx context.Context, blocks int) (cost, error) {
 	if c.stateBytes == 0 {
 		return cost{}, errors.New("the node never reported a state transfer; increase --accounts")
 	}
 	return c.await(ctx, "have the old blocks", func(own api.Status) (bool, error) {
-		lowest := uint64(own.Height) + 1 - uint64(blocks)
-		if own.State != api.StateFollower || uint64(own.Base) > lowest {
+		if own.State != api.StateFollower {
 			return false, nil
 		}
 		var cluster struct {
 			Members []struct {
 				ID          string
 				Base        uint64
-				Backfilling bool // reported instead of Base by older binaries (--before)
+				RetainsFrom uint64 `json:"retains_from"`
+				Backfilling bool   // reported instead of Base by older binaries (--before)
 			}
 		}
 		err := c.node.GetJSON(ctx, requestTimeout, "/v1/cluster", &cluster)
 		for _, n := range cluster.Members {
 			if n.ID == c.node.ID {
-				return n.Base <= lowest && !n.Backfilling, err
+				lowest := max(uint64(own.Height)+1-uint64(blocks), n.RetainsFrom)
+				return max(n.Base, uint64(own.Base)) <= lowest && !n.Backfilling, err
 			}
 		}
 		return false, err

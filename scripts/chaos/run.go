@@ -281,6 +281,7 @@ func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 	}
 	urls := t.cl.URLs()
 	if t.soak != nil {
+		t.load.ExpectPruning()
 		t.world.Spared = t.soak.processor
 		urls = append(urls, t.soak.replica.URL, t.soak.indexer.URL)
 	}

@@ -34,8 +34,12 @@ const (
 	warmUpPayments = 60_000
 	warmUpBatch    = 100
 	warmUpAccounts = 2
-	keptBlocks     = 2000
 	sampleEvery    = 5 * time.Second
+
+	soakRetention        = time.Minute
+	soakCheckpointBlocks = 100
+	// heldBlocks is how many blocks a node may keep beyond its retention period, for checkpoints and backups.
+	heldBlocks = 4000
 )
 
 // soak holds the extra state of a --soak run. The nodes that it names are never restarted.
@@ -65,21 +69,13 @@ func newSoak(ctx context.Context, cl *cluster.Cluster, accounts int) (*soak, err
 	s.backups.cl = cl
 	s.backups.store = store
 	err = errors.Join(err, s.archive.Configure("sync", "mode", "block"))
-	var keys []string
-	for _, c := range []struct {
-		section, key string
-		value        int
-	}{
-		{"retention", "blocks", keptBlocks},
-		{"state", "checkpoint_blocks", 100},
-	} {
-		keys = append(keys, fmt.Sprintf("%s.%s %d", c.section, c.key, c.value))
-		for _, n := range s.pruning() {
-			err = errors.Join(err, n.Configure(c.section, c.key, c.value))
-		}
+	for _, n := range s.pruning() {
+		n.Env = append(n.Env, fmt.Sprint("BATON_UNSAFE_RETENTION_PERIOD=", soakRetention))
+		err = errors.Join(err, n.Configure("state", "checkpoint_blocks", soakCheckpointBlocks))
 	}
 	s.notes = []string{
-		fmt.Sprintf("config of all nodes but %s, which keeps all blocks: %s", s.archive.ID, strings.Join(keys, ", ")),
+		fmt.Sprintf("config of all nodes but %s, which keeps all blocks: retention.period %v, "+
+			"state.checkpoint_blocks %d", s.archive.ID, soakRetention, soakCheckpointBlocks),
 		"all nodes use the default cache sizes",
 	}
 	return s, err
@@ -243,12 +239,13 @@ func (s *soak) sources(ctx context.Context, height client.Height) (all []judge.S
 // checkPruned checks the pruning nodes against the archive's chain.
 func (s *soak) checkPruned(ctx context.Context, c *judge.Chain) *judge.Verdict {
 	v := judge.NewVerdict("the other nodes pruned old blocks, and their latest blocks match that chain", "I8 I10")
+	retainFrom := c.RetainFrom(soakRetention)
 	var ranges []string
 	for _, n := range s.pruning() {
 		base, err := s.compareBlocks(ctx, n, c)
 		if err != nil {
 			v.Fail("%s: %v", n.ID, err)
-		} else if base <= 1 || base+2*keptBlocks < c.Height {
+		} else if base <= 1 || base+heldBlocks < retainFrom {
 			v.Fail("%s has not pruned block %d of %d", n.ID, base, c.Height)
 		}
 		ranges = append(ranges, fmt.Sprintf("%s from %d", n.ID, base))
@@ -272,7 +269,7 @@ func (s *soak) compareBlocks(ctx context.Context, n *launch.Node, c *judge.Chain
 		return 0, err
 	}
 	var blocks []*client.Block
-	for h := max(status.Base, c.Height-min(c.Height, keptBlocks)+1); h <= c.Height; {
+	for h := max(status.Base, c.RetainFrom(soakRetention)); h <= c.Height; {
 		more, err := node.Blocks(ctx, h, 500)
 		if err != nil || len(more) == 0 {
 			return 0, errors.Join(fmt.Errorf("no block %d", h), err)

@@ -136,7 +136,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} is predicted to fill up within a day"
-          description: "Enlarge the disk, or set retention.blocks to prune old blocks."
+          description: "Enlarge the disk, or set a shorter retention.period to prune old blocks."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batondiskfillsup"
       - alert: BatonRestarts
         expr: changes(baton_start_time_seconds[15m]) > 3

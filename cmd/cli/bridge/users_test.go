@@ -77,7 +77,9 @@ func startBridged(t *testing.T) *bridgedCluster {
 	contract, _, err := b.AddBridge(t.Context(), config.Program{Name: "baton"}, os.Args[:1], link, devchain.Key(0))
 	noError(t, err)
 	b.contract = contract.Contract
-	noError(t, errors.Join(b.Nodes[0].Configure("retention", "blocks", 1000),
+	// Keep only the blocks of the checkpoints, about 1,000, however fast the machine is.
+	b.Nodes[0].Env = append(b.Nodes[0].Env, "BATON_UNSAFE_RETENTION_PERIOD=1ms")
+	noError(t, errors.Join(b.Nodes[0].Configure("state", "keep", 20),
 		b.Nodes[0].Configure("state", "checkpoint_blocks", 50)))
 	noError(t, launch.Start(slices.Concat(b.Nodes, b.Roles)...))
 	return b

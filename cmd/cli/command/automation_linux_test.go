@@ -24,11 +24,11 @@ func TestStatusShowsPendingRestart(t *testing.T) {
 	}
 
 	// The node detects the changed config file without a reload, and does not apply the change by itself.
-	s.set(0, "log.level", "warn", "retention.blocks", "5000")
-	awaitPending("retention.blocks")
-	until(t, s.on(0, "status"), "OK: ", "needs a restart: retention.blocks", "exit 0")
+	s.set(0, "log.level", "warn", "retention.period", "168h")
+	awaitPending("retention.period")
+	until(t, s.on(0, "status"), "OK: ", "needs a restart: retention.period", "exit 0")
 	clitest.MustHave(t, s.good(s.on(0, "reload")...), "changed: log.level")
-	s.set(0, "retention.blocks", "0")
+	s.set(0, "retention.period", "off")
 	awaitPending()
 
 	// A reload also compares the contents of files.

@@ -93,6 +93,9 @@ func importHistory(cmd *cobra.Command, dataDir string, history io.Reader, asJSON
 	case res.From == 1:
 		return output.Result(cmd, asJSON, res, "imported %s: this node has all blocks and receipts\n",
 			output.Count(res.Blocks, "block", "blocks"))
+	case res.From <= res.RetainsFrom:
+		return output.Result(cmd, asJSON, res, "imported %s: this node has all blocks and receipts within "+
+			"retention.period\n", output.Count(res.Blocks, "block", "blocks"))
 	case res.Blocks == 0:
 		return fmt.Errorf("nothing in the input links to block %d, this node's oldest block: the older blocks may be "+
 			"under another prefix; after a restore, run the import on the machine that `restore` printed", res.From)

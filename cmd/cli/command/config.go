@@ -119,7 +119,7 @@ func newConfigSetCmd(p *Program) *cobra.Command {
 			"list of strings may be comma-separated, and all other values are JSON.\n\n" +
 			"set prints the keys that changed, and which of them require a restart. If the file already\n" +
 			"contains the values, set leaves it untouched and succeeds.",
-		Example: "  baton config set retention.blocks 100000 retention.receipts 168h",
+		Example: "  baton config set retention.period 168h log.level warn",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || len(args)%2 != 0 {
 				return errors.New("want a key and its value, such as log.level debug, or several such pairs")

@@ -164,16 +164,6 @@ func (f *restoreFlags) writeNodes(v *verifiedState) (*config.Restored, error) {
 	// cannot restart the chain from block 0 by accident (PROTOCOL R26).
 	bundle.Processor = config.EncodeProcessorKey(v.state.Signer, max(v.state.SignerFrom, 1))
 	c.Backup.Recipient = f.key.Identity.Recipient().String()
-	if c.Retention.Blocks > 0 {
-		bundle.Notes = append(bundle.Notes, fmt.Sprintf("retention.blocks was %d, and is now 0: a node that has "+
-			"pruned blocks cannot import older ones", c.Retention.Blocks))
-		c.Retention.Blocks = 0
-	}
-	if c.Retention.Receipts != 0 {
-		bundle.Notes = append(bundle.Notes, fmt.Sprintf("retention.receipts was %s, and is now off, because it "+
-			"requires retention.blocks", c.Retention.Receipts.Std()))
-		c.Retention.Receipts = 0
-	}
 	if c.Sync.Mode != settings.ModeState {
 		bundle.Notes = append(bundle.Notes, fmt.Sprintf("sync.mode was %s, and is now state", c.Sync.Mode))
 		c.Sync.Mode = settings.ModeState

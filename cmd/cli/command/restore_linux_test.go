@@ -340,8 +340,7 @@ func TestRestoreRunsNoCodeOfTheApplication(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	old := newSiteOf(t, newLogbook(false), 1)
-	old.set(0, "retention.blocks", "1000")
-	old.set(0, "retention.receipts", "24h")
+	old.set(0, "retention.period", "24h")
 	old.start("--no-supervise") // a worker process would run baton instead of the logbook
 	old.pay()
 	var receipts []api.Receipt
@@ -360,7 +359,8 @@ func TestRestoreRunsNoCodeOfTheApplication(t *testing.T) {
 
 	next, restore := old.successor(3)
 	next.program = newLogbook(true)
-	clitest.MustHave(t, next.good(restore...), "retention.blocks was 1000", "backup blocks --from "+old.store)
+	clitest.MustHave(t, next.good(restore...), "backup blocks --from "+old.store)
+	clitest.MustHave(t, next.good(next.on(1, "config get retention.period")...), "24h")
 	next.good(next.on(1, "config check --local")...)
 	next.recoverAll("--no-supervise")
 	next.pay()

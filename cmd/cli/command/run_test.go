@@ -193,8 +193,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 	t.Setenv("BATON_LIMITS_STATE_CACHE_BYTES", "2000002")
 	t.Setenv("BATON_STATE_KEEP", "81")
 	t.Setenv("BATON_STATE_CHECKPOINT_BLOCKS", "82")
-	t.Setenv("BATON_RETENTION_BLOCKS", "2000")
-	t.Setenv("BATON_RETENTION_RECEIPTS", "30h")
+	t.Setenv("BATON_RETENTION_PERIOD", "30h")
 	t.Setenv("BATON_SYNC_MODE", "from:83")
 	t.Setenv("BATON_SYNC_PIN_HEIGHT", "84")
 	t.Setenv("BATON_SYNC_PIN_HASH", strings.Repeat("85", 32))
@@ -242,7 +241,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		cfg.State.CheckpointBlocks != 82 {
 		t.Errorf("limits = %+v", cfg.Limits)
 	}
-	if cfg.Retention != (settings.Retention{Blocks: 2000, Receipts: settings.Duration(30 * time.Hour)}) ||
+	if cfg.Retention != (settings.Retention{Period: settings.Duration(30 * time.Hour)}) ||
 		cfg.State.Keep != 81 {
 		t.Errorf("retention = %+v", cfg.Retention)
 	}

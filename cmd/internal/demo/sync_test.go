@@ -96,8 +96,8 @@ func TestKilledWhileItSyncs(t *testing.T) {
 func TestNewNodeAmongPrunedNodes(t *testing.T) {
 	long(t)
 	t.Setenv("BATON_STATE_CHECKPOINT_BLOCKS", "100")
-	t.Setenv("BATON_RETENTION_BLOCKS", "1000")
-	t.Setenv("BATON_RETENTION_RECEIPTS", "24h")
+	t.Setenv("BATON_STATE_KEEP", "10") // these checkpoints hold about 1,000 blocks
+	t.Setenv("BATON_UNSAFE_RETENTION_PERIOD", "1ms")
 	r := newTestCluster(t, 6)
 	r.awaitHigher(1300)
 	n := r.wipeFollower()

@@ -132,6 +132,10 @@ func Open(cfg *Config, files Files) (_ *Base, err error) {
 		return nil, b.DirError(err)
 	}
 	b.warnOfMissingRecord()
+	if cfg.Retention.UnsafeNoMinimum {
+		cfg.Logger.Warn().Stringer("period", cfg.Retention.Period.Std()).
+			Msg("using an unsafe retention period that is meant only for tests")
+	}
 	b.Repairer = repair.New(repair.Config{
 		Store: b.Store, Signers: cfg.Genesis.Signers(), Genesis: b, Logger: cfg.Logger,
 	})
@@ -235,8 +239,7 @@ func (b *Base) CatchupDeps() catchup.Deps {
 	return catchup.Deps{
 		Store: b.Store, Chain: b.Final, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Monitor: b.Monitor,
 		Follower: h.Follower, Election: h.Election, Members: h.Members, States: h.States, Archive: h.Others,
-		CheckpointEvery: block.Height(b.cfg.State.CheckpointBlocks), Retention: b.cfg.Retention,
-		Backups: h.Backups, Logger: b.cfg.Logger,
+		CheckpointEvery: block.Height(b.cfg.State.CheckpointBlocks), Backups: h.Backups, Logger: b.cfg.Logger,
 	}
 }
 

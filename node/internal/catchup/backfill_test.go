@@ -17,7 +17,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 var errPruned = errors.New("no member has it")
@@ -76,11 +75,11 @@ func TestBackfillOfUnsavedBlocks(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			blocks := storetest.Chain(100)
 			s := installedStore(t, blocks, 90)
-			members := oldEvents{Archive: oldBlocks{blocks: blocks}}
+			members := oldEvents{Archive: oldBlocks{blocks: blocks}, retainFrom: 80}
 			monitor := health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())
 			b := NewBackfill(Deps{
 				Store: s, Chain: members, Archive: members, Monitor: monitor,
-				Retention: settings.Retention{Blocks: 21}, Backups: unsavedFrom(40),
+				Backups: unsavedFrom(40),
 			})
 			ctx, cancel := context.WithTimeout(t.Context(), 10*backfillCheck) // in virtual time
 			defer cancel()

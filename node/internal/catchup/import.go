@@ -16,13 +16,13 @@ import (
 // Import reads a history stream (see package archive) and stores the blocks that link to this node's lowest block,
 // along with their events. All other entries are skipped, so it is harmless if the stream overlaps the stored chain or
 // contains forked or forged blocks. If Import fails, the blocks stored so far are kept and the next call resumes from
-// there.
+// there. Like Backfill, Import stores no further blocks once it has reached the start of the retention period.
 func Import(ctx context.Context, deps Deps, history io.Reader) (api.ImportedHistory, error) {
 	im := &importer{Deps: deps, signers: deps.Chain.State().Signers()}
-	if deps.Retention.Blocks > 0 {
-		return im.result, api.Rejected("this node would prune the imported blocks: set retention.blocks to 0")
-	}
 	var err error
+	if im.result.RetainsFrom, err = deps.Chain.RetainFrom(); err != nil {
+		return im.result, err
+	}
 	if im.lowest, err = deps.Store.Block(deps.Store.Base()); err != nil {
 		return im.result, err
 	}
@@ -47,7 +47,7 @@ type importer struct {
 }
 
 func (im *importer) add(ctx context.Context, b archive.OldBlock) error {
-	if b.Height() > 0 && b.Precedes(im.lowest, im.signers) {
+	if b.Height() >= im.result.RetainsFrom && b.Precedes(im.lowest, im.signers) {
 		im.lowest = b.Block
 		im.blocks = append(im.blocks, b.Final)
 		im.bytes += b.Block.Size()
@@ -84,8 +84,10 @@ func (im *importer) flush(ctx context.Context) error {
 		return err
 	}
 	im.result.Blocks += uint64(len(blocks))
+	retainFrom, err := im.Chain.RetainFrom()
+	im.result.RetainsFrom = retainFrom
 	wait.Sleep(ctx, backfillPause(bytes))
-	return errors.Join(im.prependEvents(ctx, events), ctx.Err())
+	return errors.Join(err, im.prependEvents(ctx, events), ctx.Err())
 }
 
 // prependEvents stores the candidates that link by hash to the stored events, and ignores the rest. The candidates may

@@ -94,7 +94,8 @@ func (b *Backups) Newest() api.Backup {
 }
 
 // Awaited implements execution.Backups. It returns the lowest block that must be kept until it has been backed up.
-// When disk space is low, no blocks are kept back, because a gap in the backups is better than a stalled chain.
+// When disk space is low, no blocks are kept beyond the retention period, because a gap in the backups is better than
+// a stalled chain.
 func (b *Backups) Awaited() (block.Height, bool) {
 	if b.cfg.Monitor.DiskLow() || b.expected.Load() == nil {
 		return 0, false

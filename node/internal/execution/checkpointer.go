@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -21,6 +22,9 @@ type checkpointer struct {
 	// skipped counts the bytes of new state since a state was last queued in todo. Only the finalizer's goroutine uses
 	// it.
 	skipped int64
+	// replayFrom is the height of the oldest checkpoint whose blocks are kept, or nil before the first pruning pass.
+	// Only run's goroutine uses it.
+	replayFrom *block.Height
 }
 
 func newCheckpointer(cfg *Config, final *FinalChain) *checkpointer {
@@ -125,56 +129,4 @@ func (c *checkpointer) write(ctx context.Context, st *chain.State) error {
 	}
 	c.cfg.Logger.Debug().Uint64("height", uint64(cp.Height)).Uint64("seq", cp.Seq).Msg("wrote state checkpoint")
 	return c.prune(ctx)
-}
-
-// prune incrementally deletes the states and blocks that are outside the retention limits. It returns early when a
-// state is queued for writing, and resumes after that checkpoint.
-func (c *checkpointer) prune(ctx context.Context) error {
-	keep, store := c.cfg.Retention, c.cfg.Store
-	final := c.final.Height()
-	mayGoOn := func() bool { return ctx.Err() == nil && len(c.todo) == 0 }
-	// Cached states load their Merkle nodes from the store, so those nodes must not be pruned.
-	readable := heightBelow(final, keepStates)
-	for more := !c.cfg.State.Archive; more && mayGoOn() && c.final.holds.Load() == 0; {
-		var err error
-		if more, err = store.PruneState(c.cfg.State.Keep, readable); blockstore.IsDamage(err) {
-			c.cfg.Repairer.StateDamaged(err)
-			return nil
-		} else if err != nil {
-			return err
-		}
-	}
-	for more := keep.Blocks > 0; more && mayGoOn() && c.final.exports.Load() == 0; {
-		var err error
-		if more, err = c.pruneBlocks(); c.cfg.Repairer.Report(err) {
-			return nil // pruning resumes after the next checkpoint
-		} else if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// pruneBlocks performs one pruning step and reports whether more work remains. The age of receipts is measured in
-// chain time, because the local clock may be wrong.
-func (c *checkpointer) pruneBlocks() (more bool, err error) {
-	keep := c.cfg.Retention
-	st := c.final.State()
-	lowest := keep.LowestBlock(st.Height())
-	if keep.Receipts > 0 {
-		receipts, err := c.cfg.Store.RetainFrom(st.TimeMs() - keep.Receipts.Std().Milliseconds())
-		if err != nil {
-			return false, err
-		}
-		lowest = min(lowest, receipts)
-	}
-	if needed := c.final.needed.Load(); needed != nil {
-		lowest = min(lowest, *needed)
-	}
-	if c.cfg.Backups != nil {
-		if unsaved, found := c.cfg.Backups.Awaited(); found {
-			lowest = min(lowest, unsaved)
-		}
-	}
-	return c.cfg.Store.PruneBlocks(lowest)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -25,6 +26,9 @@ type FinalChain struct {
 	exports     atomic.Int64                 // active HoldBlocks calls
 	needed      atomic.Pointer[block.Height] // see KeepBlocksAbove
 	stateWanted chan struct{}                // signaled by StoreState to request a checkpoint
+
+	retention time.Duration           // retention.period; 0 means forever
+	horizon   atomic.Pointer[horizon] // cached result of RetainFrom
 
 	mu     sync.RWMutex
 	tip    *chain.State // state after the latest final block
@@ -69,6 +73,13 @@ func NewFinalChain(store *blockstore.Store, genesis *block.Block, tip *chain.Sta
 	}
 }
 
+// newFinalChain is like NewFinalChain, but also applies the node's retention period.
+func (c *Config) newFinalChain(genesis *block.Block, tip *chain.State) *FinalChain {
+	f := NewFinalChain(c.Store, genesis, tip)
+	f.retention = c.Retention.Period.Std()
+	return f
+}
+
 // add appends the final block b. st is the state after b.
 func (f *FinalChain) add(b block.Final, st *chain.State) {
 	f.mu.Lock()
@@ -81,15 +92,30 @@ func (f *FinalChain) add(b block.Final, st *chain.State) {
 	if e := st.Events(); e != nil {
 		f.events[e.Height] = e
 	}
-	for ; (len(f.recent) > keepFinals || f.bytes > keepFinalBytes) && f.lowest <= f.stored; f.lowest++ {
-		if f.placed == f.lowest {
-			f.forgetPlaces()
-		}
-		f.bytes -= f.recent[f.lowest].Block.Size()
-		delete(f.recent, f.lowest)
-		delete(f.events, f.lowest)
+	for (len(f.recent) > keepFinals || f.bytes > keepFinalBytes) && f.lowest <= f.stored {
+		f.evictOldest()
 	}
 	f.setTip(st)
+}
+
+// evictPruned evicts the cached blocks below height h, so that responses do not depend on when the node last restarted.
+func (f *FinalChain) evictPruned(h block.Height) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for f.lowest < min(h, f.tip.Height()) {
+		f.evictOldest()
+	}
+}
+
+// evictOldest evicts the oldest cached block. The caller holds the lock.
+func (f *FinalChain) evictOldest() {
+	if f.placed == f.lowest {
+		f.forgetPlaces()
+	}
+	f.bytes -= f.recent[f.lowest].Block.Size()
+	delete(f.recent, f.lowest)
+	delete(f.events, f.lowest)
+	f.lowest++
 }
 
 // forgetPlaces evicts the cached transaction positions of the oldest block that is still indexed. The caller holds the
@@ -304,8 +330,8 @@ func (f *FinalChain) NewestEvents() (block.Height, block.Hash, error) {
 	return f.State().NewestEvents()
 }
 
-// HoldStates prevents stored states from being pruned until release is called. A pruning step that is already running
-// may still complete.
+// HoldStates prevents stored states, and the blocks that follow the recent states, from being pruned until release is
+// called. A pruning step that is already running may still complete.
 func (f *FinalChain) HoldStates() (release func()) {
 	f.holds.Add(1)
 	return sync.OnceFunc(func() { f.holds.Add(-1) })

@@ -51,7 +51,7 @@ func NewFollower(cfg Config) (*Follower, error) {
 	if st == nil {
 		return nil, fmt.Errorf("failed to restore the state after the latest block %d", tip)
 	}
-	f := &Follower{cfg: cfg, final: NewFinalChain(cfg.Store, genesis, st), poison: loadPoison(&cfg)}
+	f := &Follower{cfg: cfg, final: cfg.newFinalChain(genesis, st), poison: loadPoison(&cfg)}
 	f.checkpointer = newCheckpointer(&f.cfg, f.final)
 	return f, nil
 }

@@ -311,7 +311,11 @@ func TestDatabaseFails(t *testing.T) {
 	}, run(`ALTER ROLE baton PASSWORD 'secret'`))
 }
 
-func pruning(cfg *node.Config) { cfg.Retention = settings.Retention{Blocks: 1000} }
+// pruning makes a node keep only the blocks of its checkpoints, a few hundred, however fast the machine is.
+func pruning(cfg *node.Config) {
+	cfg.Retention = settings.UnsafeRetention(time.Millisecond)
+	cfg.State.Keep = 30
+}
 
 // Pruning never removes blocks that the index still needs (X4). The test also covers starting an index on a node whose
 // old blocks have been pruned.
@@ -339,7 +343,7 @@ func TestPrunedChain(t *testing.T) {
 	// While the database is failing, the node retains the blocks that the processor prunes.
 	cursor := x.State().Height()
 	w.exec(`ALTER TABLE events RENAME TO hidden`)
-	for range 22 {
+	for range 8 {
 		w.payOften(50)
 		_, err := x.ConsistentState(t.Context())
 		w.must(err)

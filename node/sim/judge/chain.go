@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
@@ -62,6 +63,7 @@ type position struct {
 // against.
 type Chain struct {
 	hashes []block.Hash // by height
+	times  []int64      // block times in Unix milliseconds, by height
 	txs    map[block.Hash]position
 	others map[block.Hash]bool // non-payment transactions: upgrades, key rotations, bridge
 	order  []entry             // all payments, in chain order
@@ -171,6 +173,12 @@ func CheckChains(ctx context.Context, g *chain.Genesis, nodes []Source, apps ...
 	return c, []*Verdict{oneChain, roots}, nil
 }
 
+// RetainFrom returns the lowest height that a node with the given retention period must keep.
+func (c *Chain) RetainFrom(period time.Duration) block.Height {
+	h, _ := slices.BinarySearch(c.times, c.times[c.Height]-period.Milliseconds())
+	return block.Height(max(h, 1))
+}
+
 // fetchLimit is the maximum number of blocks fetched per request.
 const fetchLimit = 500
 
@@ -212,6 +220,7 @@ func (c *Chain) add(v *Verdict, b *client.Block) {
 			c.hashes[b.Height-1])
 	}
 	c.hashes = append(c.hashes, b.Hash)
+	c.times = append(c.times, b.Time)
 	c.Height = b.Height
 	for i, tx := range b.Transactions {
 		at := position{b.Height, uint32(i)}

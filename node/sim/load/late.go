@@ -13,7 +13,7 @@ import (
 )
 
 // PayLate makes one payment with a client.Sender whose network fails just as the receipt arrives. It then calls away
-// with the lost receipt, which may make the nodes forget that receipt. Once away returns, the client is back online
+// with the lost receipt, which may wait until the nodes have pruned it. Once away returns, the client is back online
 // and resends the payment.
 //
 // PayLate returns when the client has a result. It does nothing if all of the Config.Bursts accounts are busy. It must
@@ -23,7 +23,6 @@ func (l *Load) PayLate(ctx context.Context, away func(client.Receipt)) {
 	if b == nil {
 		return
 	}
-	l.late.Store(true)
 	network := &outage{RoundTripper: l.http.Transport, lost: make(chan client.Receipt, 1)}
 	o := l.options()
 	o.HTTP = &http.Client{Transport: network}
@@ -67,10 +66,12 @@ func (l *Load) PayLate(ctx context.Context, away func(client.Receipt)) {
 	b.release()
 }
 
-// expired reports whether err is a legitimate receipt_gone error. That error is only expected once PayLate has been
-// called.
+// ExpectPruning tells the clients that the nodes prune recent blocks, so that a resend may get receipt_gone.
+func (l *Load) ExpectPruning() { l.pruning.Store(true) }
+
+// expired reports whether err is a legitimate receipt_gone error.
 func (l *Load) expired(err error) bool {
-	return l.late.Load() && client.IsCode(err, api.CodeReceiptGone)
+	return l.pruning.Load() && client.IsCode(err, api.CodeReceiptGone)
 }
 
 // The phases of an outage: not started, in progress, and over.

@@ -122,7 +122,7 @@ type Load struct {
 	writers sync.WaitGroup
 	readers sync.WaitGroup
 	acks    atomic.Int64
-	late    atomic.Bool // set by PayLate, after which receipts may be gone
+	pruning atomic.Bool // see ExpectPruning
 
 	mu         sync.Mutex
 	ops        []Op

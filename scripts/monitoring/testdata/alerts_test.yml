@@ -179,7 +179,7 @@ tests:
           - exp_labels: {job: baton, instance: a, severity: warning}
             exp_annotations:
               summary: "The disk of a is predicted to fill up within a day"
-              description: "Enlarge the disk, or set retention.blocks to prune old blocks."
+              description: "Enlarge the disk, or set a shorter retention.period to prune old blocks."
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batondiskfillsup"
   - interval: 1m
     input_series:

@@ -82,7 +82,7 @@ export class Submitter {
         (signed) => checkInBlock(receipt, signed, this.#nodes),
         async (e) => {
           if (!hasCode(e, 'not_found') || this.#nodes.witnesses === 1) throw e;
-          // Receipts outlast pruned blocks. The state still proves that the nonce is used.
+          // The block may have been pruned since the receipt was issued. The state still proves that the nonce is used.
           const payload = parse(tx.payload);
           if ((await account(accountIn(payload))).nonce <= payload.nonce) throw e;
         },

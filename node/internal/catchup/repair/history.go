@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -47,7 +46,6 @@ type History struct {
 	others   Others
 	repairer *Repairer
 	slots    chan struct{}
-	hidden   atomic.Uint64 // receipts below this height are hidden; set by HideReceipts
 }
 
 // NewHistory returns a History that reads from r's store and falls back to others.
@@ -132,18 +130,10 @@ func (h *History) LookUp(tx block.Hash) (rec api.Receipt, ok bool, base block.He
 	store := h.repairer.cfg.Store
 	base = store.Base()
 	rec, ok, err = h.repairer.chain.Receipt(tx)
-	hidden := block.Height(h.hidden.Load())
-	if rec.Height < hidden {
-		rec = api.Receipt{}
-		ok = false
-	}
 	// Read the base again and use the higher value, because a snapshot install may have raised it, or a backfill
 	// lowered it, during the lookup.
-	return rec, ok, max(base, store.Base(), hidden), err
+	return rec, ok, max(base, store.Base()), err
 }
-
-// HideReceipts hides the receipts below the given height, as if they had been pruned. It is intended for tests.
-func (h *History) HideReceipts(below block.Height) { h.hidden.Store(uint64(below)) }
 
 // Answer responds to another member's receipt query, using only this node's data.
 func (h *History) Answer(tx block.Hash) (peerapi.ReceiptAnswer, error) {

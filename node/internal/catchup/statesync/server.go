@@ -54,8 +54,8 @@ type ServerConfig struct {
 // Chain provides access to a node's final blocks and stored states. See execution.FinalChain.
 type Chain interface {
 	Final(h block.Height) (block.Final, error)
-	// HoldStates prevents stored states from being pruned until release is called. The server calls it when a client
-	// starts to download a state.
+	// HoldStates prevents stored states, and the blocks that follow them, from being pruned until release is called.
+	// The server calls it when a client starts to download a state.
 	HoldStates() (release func())
 	// StoreState requests a checkpoint of the latest final state, without waiting for it to be written.
 	StoreState()

@@ -182,7 +182,9 @@ func (r *testnet) useHonestly() api.Status {
 // and withdraws it.
 func (r *testnet) hack() {
 	for _, n := range r.processors {
-		r.check(errors.Join(n.Configure("retention", "blocks", 1000), n.Configure("state", "checkpoint_blocks", 50)))
+		// Keep only the blocks of the checkpoints, about 1,000, however fast the machine is.
+		n.Env = append(n.Env, "BATON_UNSAFE_RETENTION_PERIOD=1ms")
+		r.check(errors.Join(n.Configure("state", "keep", 20), n.Configure("state", "checkpoint_blocks", 50)))
 	}
 	r.listener.Kill()
 	r.start(r.hacked, append(slices.Clone(r.processors), r.submitter)...)

@@ -13,7 +13,7 @@ baton_secrets_dir: "{{ inventory_dir }}/secrets"
 # The Prometheus target file (file_sd) that is written on the controller.
 baton_targets_file: "{{ inventory_dir }}/baton-targets.json"
 
-# Settings for `baton config set`, such as {retention.blocks: 100000}. Removing a key does not reset it on the nodes.
+# Settings for `baton config set`, such as {retention.period: 168h}. Removing a key does not reset it on the nodes.
 # Every user of a machine can read its config.json, so put passwords into baton_key_files and refer to file:keys/NAME.
 baton_settings: {}
 

@@ -1,0 +1,110 @@
+package execution
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// horizon is a result of RetainFrom, with the inputs from which it was computed.
+type horizon struct {
+	retainFrom block.Height
+	base       block.Height // the store's base
+	tipTime    time.Time    // time of the latest final block
+}
+
+// RetainFrom returns the lowest height that the retention period requires, or 1 if the node keeps all blocks. Age is
+// measured from the time of the latest final block, because the local clock may be wrong. The result is below the
+// store's base if blocks within the period may be missing; see [blockstore.Store.RetainFrom]. On error, it is 1.
+//
+// Finding the height takes a search of the stored blocks, so a result is reused for a few seconds of chain time. An
+// outdated result is too low, which only keeps blocks for longer.
+func (f *FinalChain) RetainFrom() (block.Height, error) {
+	if f.retention == 0 {
+		return 1, nil
+	}
+	tip, base := f.State(), f.store.Base()
+	tipTime, maxAge := time.UnixMilli(tip.TimeMs()), min(pruneEvery, f.retention/1000)
+	if h := f.horizon.Load(); h != nil && h.base == base && tipTime.Sub(h.tipTime) <= maxAge {
+		return h.retainFrom, nil
+	}
+	from, err := f.store.RetainFrom(tipTime.Add(-f.retention).UnixMilli())
+	if err != nil {
+		return 1, fmt.Errorf("find the start of the retention period: %w", err)
+	}
+	f.horizon.Store(&horizon{retainFrom: from, base: base, tipTime: tipTime})
+	return from, nil
+}
+
+// prune incrementally deletes old states, and the blocks that are older than the retention period. It returns early
+// when a state is queued for writing, and resumes after that checkpoint.
+func (c *checkpointer) prune(ctx context.Context) error {
+	// Cached states load their Merkle nodes from the store, so those nodes must not be pruned.
+	readable := heightBelow(c.final.Height(), keepStates)
+	for more := !c.cfg.State.Archive; more && c.mayPrune(ctx) && c.final.holds.Load() == 0; {
+		var err error
+		if more, err = c.cfg.Store.PruneState(c.cfg.State.Keep, readable); blockstore.IsDamage(err) {
+			c.cfg.Repairer.StateDamaged(err)
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	if err := c.pruneBlocks(ctx); !c.cfg.Repairer.Report(err) {
+		return err
+	}
+	return nil // pruning resumes once the corrupt block is repaired
+}
+
+func (c *checkpointer) mayPrune(ctx context.Context) bool {
+	return ctx.Err() == nil && len(c.todo) == 0
+}
+
+// pruneBlocks deletes the blocks that are older than the retention period and no longer needed, and frees their disk
+// space. Low disk space never makes it delete a block within the period.
+func (c *checkpointer) pruneBlocks(ctx context.Context) error {
+	retainFrom, err := c.final.RetainFrom()
+	if err != nil || c.final.retention == 0 {
+		return err
+	}
+	store := c.cfg.Store
+	// A checkpoint is useful only with the blocks that follow it, whether this node rolls back to it or another node
+	// downloads it. While states are held, keep the same blocks. Older blocks are still pruned, because a scrub or a
+	// series of downloads can hold the states for hours.
+	if c.replayFrom == nil || c.final.holds.Load() == 0 {
+		oldest, err := store.OldestCheckpoint(c.cfg.State.Keep)
+		if err != nil {
+			return err
+		}
+		c.replayFrom = &oldest.Height
+	}
+	for more := true; more && c.mayPrune(ctx) && c.final.exports.Load() == 0; {
+		below := min(retainFrom, c.neededFrom())
+		if more, err = store.PruneBlocks(below); err != nil {
+			return err
+		}
+		c.final.evictPruned(min(below, store.Base()))
+		// Free space after every step, because the deletions alone could fill a disk that is nearly full.
+		if err := store.ReclaimSpace(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// neededFrom returns the lowest height that a checkpoint, an indexer or a backup needs, regardless of its age.
+func (c *checkpointer) neededFrom() block.Height {
+	lowest := max(*c.replayFrom, c.cfg.Store.Base()) // a checkpoint below the base cannot be replayed anyway
+	if indexed := c.final.needed.Load(); indexed != nil {
+		lowest = min(lowest, *indexed)
+	}
+	if c.cfg.Backups != nil {
+		if unsaved, found := c.cfg.Backups.Awaited(); found {
+			lowest = min(lowest, unsaved)
+		}
+	}
+	return lowest
+}
