@@ -73,7 +73,7 @@ ROUNDS ?= 3
 flake: ## find flaky tests by running PKG in random order under CPU load (ROUNDS, SEED, TESTFLAGS)
 	@ROUNDS='$(ROUNDS)' SEED='$(SEED)' scripts/flake.sh $(GOTEST) -short $(TESTFLAGS) $(PKG)
 
-PART ?= records guides ansible deb s3 evm validator browser systems chaos replay
+PART ?= guides ansible deb s3 evm validator browser systems chaos replay
 test-release: ## run the tests that .ci/run omits; needs root (PART=guides selects one; see .github/CONTRIBUTING.md)
 	@scripts/parts.sh $(addprefix part-,$(PART))
 
@@ -136,36 +136,11 @@ vet: ## run go vet on the nested Go modules
 
 ##@ Long-running tests
 
-# NODESIM simulates complete nodes in virtual time. It uses a patched Go runtime, so that the same seed always produces
-# the same run. The first build takes minutes, because it recompiles the standard library. If SIMFLAGS contains -break,
-# the switches that disable protocol rules are added to the overlay.
-NODESIM = $(GO) run ./scripts/virtual bin/_virtual && \
-	$(if $(findstring -break,$(SIMFLAGS)),$(GO) run ./scripts/mutants bin/_virtual bin/_virtual/overlay.json &&) \
-	$(GO) test -overlay bin/_virtual/overlay.json -count=1 -timeout 0 -v ./node/sim -patched
-
-SEEDS ?= 1-200
-sim: ## run the simulators with a range of seeds (SEEDS=FROM-TO; SIMFLAGS='-for 60s -log')
-	$(NODESIM) -run '^Test(SameCourse|Simulation)$$' -seeds '$(SEEDS)' $(SIMFLAGS)
-	BATON_SIM_SEEDS='$(SEEDS)' $(GO) test -count=1 -timeout 0 -run '^TestSimulation$$' -v ./node/sim/protocol
+sim: ## run the simulators with today's seeds (SIMS=election, SEEDS=FROM-TO, COUNT=10; see scripts/sim.sh)
+	@GO="$(GO)" scripts/sim.sh
 
 sim-failover: ## measure the longest client wait across 1,000 simulated faults
 	$(GO) test -timeout 0 -count=1 -run '^Test(FailoverOf|NoStorm)' -v ./node/sim -faults 100
-
-# sim-long adds to the existing records, or starts new ones if the consensus core has changed since they were made. Each
-# simulator stops at its record's target_seeds. Reaching all four targets takes several hours on two cores.
-LONG ?= 10m
-sim-long: ## run the simulators and record the results; needs a clean checkout (LONG=10m per simulator)
-	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./raftify/raftifytest -long $(LONG)
-	$(GO) test -timeout 0 -count=1 -run '^TestLong$$' -v ./node/sim/protocol -long $(LONG)
-	$(NODESIM) -run '^TestLong$$' -for 35s -long $(LONG)
-	$(NODESIM) -run '^TestLong$$' -operator -long $(LONG)
-
-# Each night has its own seeds: those of 30 December 2026 start at 20261230000001. The night-* targets below set the
-# number of seeds for each simulator.
-NIGHT ?= $(shell date -u +%Y%m%d)
-SIMS  ?= election protocol nodes operator attacker dated
-sim-nightly: ## run the simulators with seeds derived from the date (NIGHT=20261230, SIMS=election, COUNT=10)
-	@NIGHT='$(NIGHT)' scripts/parts.sh $(addprefix night-,$(SIMS))
 
 explore: ## visit every state of a bounded three-node election (TESTFLAGS=-deep takes hours and gigabytes of memory)
 	$(GO) test -timeout 0 -count=1 -run '^TestExplore$$' -v ./raftify/raftifytest/explore $(TESTFLAGS)
@@ -259,9 +234,6 @@ part-short-chaos:
 # The steps of test-release. They use -count=1 because their tests build binaries from sources that Go's test cache does
 # not track.
 
-part-records:
-	@$(GOTEST) -count=1 -run Records ./scripts/doctest -records
-
 part-guides:
 	@scripts/setup.sh lab
 	@cd scripts/lab && $(GOTEST) -count=1 -timeout 60m -skip TestGuide/ansible .
@@ -307,22 +279,6 @@ part-replay:
 	@rm -rf '$(PROOF)/release'
 	$(RECORD) -run '^TestRecordSeeds$$' -seeds 1-300 -record '$(PROOF)/release'
 	node scripts/proof/replay.js --first 200 '$(PROOF)/release'
-
-# The steps of sim-nightly. $(call tonight,N) selects the night's first N seeds, unless COUNT overrides N.
-
-tonight = -seeds $(NIGHT)000001-$(shell echo $$(($(NIGHT)000000 + $(or $(COUNT),$(1)))))
-
-night-election:
-	$(GO) test -count=1 -timeout 0 -run '^TestSeeds$$' ./raftify/raftifytest $(call tonight,30000)
-
-night-protocol:
-	$(GO) test -count=1 -timeout 0 -run '^TestSimulation$$' ./node/sim/protocol $(call tonight,10000)
-
-night-nodes:
-	$(NODESIM) -run '^TestSimulation$$' -for 35s $(call tonight,300)
-
-night-operator night-attacker night-dated:
-	$(NODESIM) -run '^TestSimulation$$' -$(@:night-%=%) $(call tonight,100)
 
 # Helper binaries that other targets depend on.
 

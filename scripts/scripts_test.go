@@ -59,3 +59,28 @@ func TestParts(t *testing.T) {
 		})
 	}
 }
+
+// TestSim replaces the go command with echo to see which simulators and seeds sim.sh selects.
+func TestSim(t *testing.T) {
+	if _, err := os.Stat("sim.sh"); err != nil { // for Go's test cache
+		t.Fatal(err)
+	}
+	for _, tc := range []struct {
+		env      string
+		wantPass bool
+		want     string
+	}{
+		{"SIMS=election", true, "^TestSeeds$ -seeds 20261230000001-20261230030000\n"},
+		{"COUNT=10", true, "-attacker -seeds 20261230000001-20261230000010\n"},
+		{"SIMS=operator SEEDS=7-9 SIMFLAGS=-log", true, "-operator -seeds 7-9 -log\n"},
+		{"SIMS=misspelled", false, "unknown simulator"},
+		{"GO=false", false, "failed: election protocol nodes operator attacker dated\n"},
+	} {
+		cmd := exec.CommandContext(t.Context(), "./sim.sh")
+		cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "GO=echo", "DATE=20261230"}, strings.Fields(tc.env)...)
+		out, err := cmd.CombinedOutput()
+		if (err == nil) != tc.wantPass || !strings.Contains(string(out), tc.want) {
+			t.Errorf("%s: error %v; want passed = %t and %q in the output:\n%s", tc.env, err, tc.wantPass, tc.want, out)
+		}
+	}
+}

@@ -41,7 +41,7 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: make sim-nightly
+      - run: make sim
 
   fuzz:
     runs-on: ubuntu-24.04

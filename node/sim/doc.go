@@ -12,8 +12,8 @@
 //
 // The first replica also runs the indexer. Its SQLite database is a real file, and no faults are injected into it.
 //
-// A run with one virtual minute of faults takes four seconds of CPU time on average. `make sim` runs many seeds, and
-// `make sim-long` continues from the seeds recorded in testdata/long.json.
+// A run with one virtual minute of faults takes four seconds of CPU time on average. `make sim SIMS=nodes` runs
+// many seeds.
 //
 // # Faults
 //
@@ -24,7 +24,7 @@
 // therefore rerun it with fewer and fewer faults until it finds a minimal set, which it prints along with the command
 // that reproduces the run.
 //
-// With -operator, each seed is a short scenario of manual operations ([DrawOperatorPlan], testdata/operator.json).
+// With -operator, each seed is a short scenario of manual operations ([DrawOperatorPlan]).
 // Unlike ordinary runs, these include disaster recovery: from any combination of survivors, stale copies, archives and
 // replicas, and even while the old cluster is still running. They also restore two machines from snapshots at the same
 // time, and re-add a removed member that has kept its data directory.

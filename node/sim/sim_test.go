@@ -52,12 +52,14 @@ func TestSimulation(t *testing.T) {
 	}
 	next := atomic.Uint64{}
 	next.Store(from - 1)
+	var covered coverage
 	var workers sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for seed := next.Add(1); seed <= to; seed = next.Add(1) {
 				r := run{seed: seed, rules: *rules, only: *only, operator: *operator, attacker: *theft, dated: *dated}
 				text, failed := r.output(t.Context())
+				covered.add(text)
 				if failed == "" {
 					t.Log(text)
 					continue
@@ -70,6 +72,11 @@ func TestSimulation(t *testing.T) {
 		})
 	}
 	workers.Wait()
+	if count := to - from + 1; count >= coverageSeeds && *rules == "" && *only == "" && !*theft && !*dated {
+		for _, event := range covered.missing(*operator) {
+			t.Errorf("%d seeds never reached %q", count, event)
+		}
+	}
 }
 
 // run describes the simulation of one seed in a child process.
@@ -121,7 +128,7 @@ func (r run) String() string {
 		flags += " -break " + r.rules
 	}
 	if *patched {
-		return fmt.Sprintf("make sim SEEDS=%d-%d SIMFLAGS='%s'", r.seed, r.seed, flags)
+		return fmt.Sprintf("make sim SIMS=nodes SEEDS=%d-%d SIMFLAGS='%s'", r.seed, r.seed, flags)
 	}
 	test := "go test"
 	if r.rules != "" {

@@ -118,7 +118,7 @@ func parse(args []string) (*settings, bool, error) {
 	f.IntVar(&s.accounts, "accounts", 500_000, "number of accounts that --soak creates before the load starts")
 	only := f.String("only", "", "inject only these kinds of faults, separated by commas (see --list)")
 	f.StringVar(&s.out, "out", "chaos-report", "output directory for the report")
-	f.StringVar(&s.summary, "summary", "", "also write a Markdown summary to this file; requires a clean checkout")
+	f.StringVar(&s.summary, "summary", "", "also write a Markdown summary to this file")
 	f.BoolVar(&s.keep, "keep", false,
 		"keep logs, traces and data directories in the report's directory even if the run passes")
 	f.DurationVar(&s.hold, "hold", 6*time.Second, "maximum duration of each fault")

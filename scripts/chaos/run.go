@@ -18,7 +18,6 @@ import (
 	"github.com/baton-ha/baton/node/sim/judge"
 	"github.com/baton-ha/baton/node/sim/judge/histories"
 	"github.com/baton-ha/baton/node/sim/load"
-	"github.com/baton-ha/baton/raftify/raftifytest/long"
 	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
 	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
 	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
@@ -28,13 +27,6 @@ import (
 
 // run executes all tests inside the sandbox and writes the report. It returns true if all clusters passed.
 func run(ctx context.Context, s *settings) (bool, error) {
-	var source long.Source
-	if s.summary != "" {
-		var err error
-		if source, err = long.CleanSource(); err != nil {
-			return false, fmt.Errorf("--summary: %w", err)
-		}
-	}
 	if err := os.MkdirAll(s.out, 0o755); err != nil {
 		return false, err
 	}
@@ -50,7 +42,7 @@ func run(ctx context.Context, s *settings) (bool, error) {
 	s.binary = program
 	res := &report.Result{
 		OK: true, Version: strings.TrimSpace(string(out)), Machine: machine(), Began: time.Now().Format(time.RFC3339),
-		Seed: s.seed, Source: source, Command: s.command,
+		Seed: s.seed, Command: s.command,
 	}
 	fmt.Printf("%s\nrepeat the run with: %s\n", res.Version, res.Command)
 	for i, n := range s.nodes {

@@ -1,16 +1,11 @@
 package doctest
 
 import (
-	"flag"
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/baton-ha/baton/raftify/raftifytest/long"
 )
 
 // API.md must list exactly the routes and error codes that the server has.
@@ -67,32 +62,6 @@ func TestRedRecordsHaveTheirCause(t *testing.T) {
 	} {
 		if unexplained(record) != want {
 			t.Errorf("unexplained(%q) is %t", record, !want)
-		}
-	}
-}
-
-var records = flag.Bool("records", false, "require records of the present core (make test-release PART=records)")
-
-// The recorded results of the long test runs must match the current core. Regenerating them takes hours, so the
-// test runs only with -records: a change to the core may be merged without new results, but not released.
-func TestRecordsAreOfThisCore(t *testing.T) {
-	if !*records {
-		return
-	}
-	core, err := long.CoreHash(repository)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, link := range findAll(t, "node/docs/SAFETY.md", `\[record\]\((.*?)\)`) {
-		file := filepath.Join("node/docs", link[1])
-		if recorded := findAll(t, file, `\bcore"?: "?(\w+)`)[0][1]; recorded != core {
-			t.Errorf("%s is of the core %s, not of %s: SAFETY.md has the command that repeats it", file, recorded, core)
-		}
-		for _, commit := range findAll(t, file, `(?:"commit": "|- commit: )(\w+)`) {
-			git := exec.CommandContext(t.Context(), "git", "merge-base", "--is-ancestor", commit[1], "HEAD")
-			if err := git.Run(); err != nil {
-				t.Errorf("%s names the commit %s, which is not in the history: %v", file, commit[1], err)
-			}
 		}
 	}
 }

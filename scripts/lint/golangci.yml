@@ -166,7 +166,7 @@ linters:
     generated: strict
     rules:
       # Drivers own goroutines, sockets and the clock. The pure cores, the store and node/chain are not drivers.
-      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/raftifytest/(explore|long)/|node/[^/]+\.go|node/(admin/(backup|health|history|recovery)|apptest|client|modules/(bridge/(devchain|evm|evmtest|funds)|index|s3))/|node/modules/bridge/[^/]+\.go|node/consensus/signatures\.go|node/sim/([^/]+\.go|judge|load|simulated)|node/internal/(base|catchup|cluster|execution/[^/]+\.go|hedge|reads|replica|server|transport/peer/)|cmd/|config/init\.go|scripts/)
+      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/raftifytest/explore/|node/[^/]+\.go|node/(admin/(backup|health|history|recovery)|apptest|client|modules/(bridge/(devchain|evm|evmtest|funds)|index|s3))/|node/modules/bridge/[^/]+\.go|node/consensus/signatures\.go|node/sim/([^/]+\.go|judge|load|simulated)|node/internal/(base|catchup|cluster|execution/[^/]+\.go|hedge|reads|replica|server|transport/peer/)|cmd/|config/init\.go|scripts/)
         linters: [forbidigo]
         text: time\.Now
       # cobra passes the context inside the command.

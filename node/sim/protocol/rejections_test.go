@@ -1,9 +1,6 @@
 package protocol
 
-import (
-	"os"
-	"testing"
-)
+import "testing"
 
 // TestRejections runs the cluster under all faults with transactions that leaders reject. A rejected transaction must
 // not appear in a later block unless its client submitted it again.
@@ -13,7 +10,7 @@ func TestRejections(t *testing.T) {
 	if testing.Short() || raceEnabled {
 		last = 3
 	}
-	if *flagSeeds != "" || os.Getenv("BATON_SIM_SEEDS") != "" {
+	if *flagSeeds != "" {
 		first, last = seedRange(t)
 	}
 	reached := map[string]int{}

@@ -2,7 +2,6 @@ package protocol
 
 import (
 	"flag"
-	"os"
 	"runtime/debug"
 	"strconv"
 	"strings"
@@ -16,9 +15,6 @@ var flagSeeds = flag.String("seeds", "", "seeds to simulate, FROM-TO; one seed w
 func seedRange(t *testing.T) (from, to uint64) {
 	t.Helper()
 	text := *flagSeeds
-	if text == "" {
-		text = os.Getenv("BATON_SIM_SEEDS")
-	}
 	if text == "" {
 		// The simulation runs in a single goroutine, so the race detector only slows it down.
 		if testing.Short() || raceEnabled {

@@ -76,11 +76,7 @@ func TestSummary(t *testing.T) {
 	r := failed()
 	r.Command = "baton-chaos --seed 7"
 	r.Machine = "2 cores"
-	if r.WriteSummary(path) == nil {
-		t.Error("a record without a commit was written")
-	}
-	r.Source.Commit = "c0ffee"
-	r.Source.Core = "beef"
+	r.Version = "baton c0ffee"
 	if err := r.WriteSummary(path); err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +86,7 @@ func TestSummary(t *testing.T) {
 	}
 	for _, want := range []string{
 		"`baton-chaos --seed 7`", "2 cores", "FAILED", "## 3 nodes", "kill-leader",
-		"I8: block 7", "- commit: c0ffee\n- core: beef\n",
+		"I8: block 7", "- program: baton c0ffee\n",
 	} {
 		if !strings.Contains(string(b), want) {
 			t.Errorf("%q is not in the summary:\n%s", want, b)

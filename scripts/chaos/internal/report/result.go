@@ -13,7 +13,6 @@ import (
 
 	"github.com/baton-ha/baton/node/sim/judge"
 	"github.com/baton-ha/baton/node/sim/load"
-	"github.com/baton-ha/baton/raftify/raftifytest/long"
 	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
 	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
 	"github.com/baton-ha/baton/scripts/chaos/internal/usage"
@@ -28,8 +27,6 @@ type Result struct {
 	Seed     uint64 `json:"seed"`
 	Command  string `json:"command"` // command line that reproduces the run
 	Clusters []*Run `json:"clusters"`
-	// Source identifies the checkout at the start of the run. It is set only with --summary.
-	Source long.Source `json:"source,omitzero"`
 }
 
 // Run is the result of one cluster. Times are in seconds since the start of the load.

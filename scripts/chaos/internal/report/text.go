@@ -86,11 +86,8 @@ func (r *Run) writeWaits(b *strings.Builder) {
 }
 
 // WriteSummary writes a Markdown file with the command, the machine and the summary of each cluster. The plot of a
-// soak run is written beside it. The result must have a Source.
+// soak run is written beside it. The binary's version identifies the commit that was tested.
 func (r *Result) WriteSummary(path string) error {
-	if r.Source.Commit == "" {
-		return errors.New("a summary must identify the commit that was tested")
-	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
@@ -105,8 +102,8 @@ func (r *Result) WriteSummary(path string) error {
 	}
 	fmt.Fprintf(&b,
 		"# Summary of a chaos run\n\nbaton-chaos wrote this file.\n\n- command: `%s`\n- program: %s\n"+
-			"- commit: %s\n- core: %s\n- machine: %s\n- started %s, %.0f minutes under load: %s\n",
-		r.Command, r.Version, r.Source.Commit, r.Source.Core, r.Machine, r.Began, minutes, word)
+			"- machine: %s\n- started %s, %.0f minutes under load: %s\n",
+		r.Command, r.Version, r.Machine, r.Began, minutes, word)
 	plot := strings.TrimSuffix(path, ".md") + ".svg"
 	errs := []error{r.WritePlot(plot)}
 	for _, c := range r.Clusters {
