@@ -175,11 +175,9 @@ validator-test: ## test baton-validator under faults on a real CometBFT testnet 
 ##@ More benchmarks (pass flags in BENCHFLAGS)
 
 bench-failover: ## measure the longest client wait during a fault under load, compared with etcd
-bench-handover: ## measure downtime during a leadership transfer, compared with etcd
-bench-busy: ## count leader changes while four busy loops compete for the CPU
 bench-sync: ## measure catch-up after a restart, from an empty disk and after an outage, and block backfill
 bench-backup: ## measure the cost of backup and restore at two chain lengths
-bench-failover bench-handover bench-busy bench-sync bench-backup: bench-build
+bench-failover bench-sync bench-backup: bench-build
 	bin/bench $(@:bench-%=%) --baton bin/baton $(BENCHFLAGS)
 
 bench-upgrade: build ## measure downtime during an application upgrade

@@ -31,13 +31,6 @@
 // report marks the deadline with the shortest median wait, and counts the writes that each deadline repeats. --how
 // selects the faults; "partition" requires iproute2, and either root or user namespaces.
 //
-// `bench busy` runs clusters next to busy loops, and reports leader changes and latency. --baton can be repeated and
-// accepts whole commands, such as 'nice -n 5 bin/baton'. All clusters run at the same time, under the same load.
-//
-// `bench handover` transfers the leadership under load, by request and by SIGTERM. For clients of the other nodes, it
-// reports the time until the first new transaction is acknowledged, and the longest gap between acknowledgements. etcd
-// runs in the same rounds, with short timeouts.
-//
 // `bench sync` measures how long a node takes to catch up, for several state sizes: after kill -9, from an empty data
 // directory, and after missing the last sixth of the accounts. It also reports the CPU time of all nodes. For the empty
 // node it adds the download of old blocks, a plain copy of as many bytes, and the latency at the other nodes.

@@ -35,13 +35,6 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 			return load.Serve(ctx, os.Stdin, os.Stdout)
 		case "failover":
 			return runFailover(ctx, bed, args[1:])
-		case "busy":
-			return runBusy(ctx, bed, args[1:])
-		case "spin":
-			spin(ctx)
-			return nil
-		case "handover":
-			return runHandover(ctx, bed, args[1:])
 		case "sync":
 			return runSync(ctx, bed, args[1:])
 		case "backup":

@@ -1,21 +1,14 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/bench/internal/baseline"
 	"github.com/baton-ha/baton/node/bench/internal/load"
@@ -137,26 +130,6 @@ func (s *system) grow(ctx context.Context, leader *launch.Node, blocks int) erro
 	return err
 }
 
-// askAdmin posts JSON to a node's admin socket, and returns the response body.
-func askAdmin(ctx context.Context, n *launch.Node, path string, body []byte) ([]byte, error) {
-	client := admin.Client(n.Data)
-	defer client.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://admin"+path, bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	r, err := client.Do(req)
-	if err != nil {
-		return nil, err
-	}
-	defer r.Body.Close() //nolint:errcheck // only read from
-	text, err := io.ReadAll(r.Body)
-	if r.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s: %s: %s", path, r.Status, text)
-	}
-	return text, err
-}
-
 // check verifies that no transaction was lost or duplicated: on every node, each account's nonce must equal its number
 // of acknowledged transactions.
 func (s *system) check(ctx context.Context, nonces []uint64) error {
@@ -173,95 +146,4 @@ func (s *system) check(ctx context.Context, nonces []uint64) error {
 		}
 	}
 	return s.Err()
-}
-
-// acked is an acknowledged transaction.
-type acked struct {
-	node     int
-	sent, at time.Time
-}
-
-// traffic is a set of clients. Client i sends the transactions of account i to node i modulo 3, one at a time.
-type traffic struct {
-	stop    context.CancelFunc
-	clients sync.WaitGroup
-	acks    [][]acked // by client
-	errs    []error
-}
-
-// send starts one client per element of nonces. Each client pauses after every transaction. The caller may read the
-// updated nonces once finish has returned.
-func (s *system) send(ctx context.Context, nonces []uint64, pause time.Duration) *traffic {
-	sending, stop := context.WithCancel(ctx)
-	t := &traffic{stop: stop, acks: make([][]acked, len(nonces)), errs: make([]error, len(nonces))}
-	run := func(i int) error {
-		p, err := load.NewProbe(chainID, i, s.addrs()[i%nodes], nonces[i])
-		if err != nil {
-			return err
-		}
-		defer p.Close()
-		for sending.Err() == nil {
-			a := acked{node: i % nodes, sent: time.Now()}
-			if a.at, err = p.Send(ctx); err != nil {
-				return err
-			}
-			nonces[i]++
-			t.acks[i] = append(t.acks[i], a)
-			_ = launch.Sleep(sending, pause) // the loop checks the context
-		}
-		return nil
-	}
-	for i := range nonces {
-		t.clients.Go(func() { t.errs[i] = run(i) })
-	}
-	return t
-}
-
-// finish stops the clients and waits for the transactions in flight. It returns all acknowledgements, sorted by time.
-func (t *traffic) finish() ([]acked, error) {
-	t.stop()
-	t.clients.Wait()
-	all := slices.Concat(t.acks...)
-	slices.SortFunc(all, func(a, b acked) int { return a.at.Compare(b.at) })
-	return all, errors.Join(t.errs...)
-}
-
-// observation contains the measurements of a cluster under a steady load.
-type observation struct {
-	took  []time.Duration
-	cores float64 // used by the three nodes
-	terms uint64  // number of new terms
-}
-
-// warmUp is how long clients send before an observation starts.
-const warmUp = 500 * time.Millisecond
-
-// observe sends transactions as send does, and measures them until during returns.
-func (s *system) observe(
-	ctx context.Context, nonces []uint64, pause time.Duration, during func() error,
-) (o observation, err error) {
-	first, err := s.state(ctx)
-	if err != nil {
-		return o, err
-	}
-	t := s.send(ctx, nonces, pause)
-	_ = launch.Sleep(ctx, warmUp) // during checks the context
-	before, err := proc.Read(first.pids)
-	if err == nil {
-		err = during()
-	}
-	after, readErr := proc.Read(first.pids)
-	acks, sendErr := t.finish()
-	last, stateErr := s.state(ctx)
-	if err := errors.Join(err, readErr, sendErr, stateErr); err != nil {
-		return o, err
-	}
-	o.terms = last.term - first.term
-	o.cores = sum(after.Since(before).PIDs)
-	for _, a := range acks {
-		if a.sent.After(before.At) && a.sent.Before(after.At) {
-			o.took = append(o.took, a.at.Sub(a.sent))
-		}
-	}
-	return o, nil
 }

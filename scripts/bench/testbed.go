@@ -55,7 +55,6 @@ func (t *testbed) comparisonFlags(name string, basePort int) *flag.FlagSet {
 	fs.StringVar(&t.baton, "baton", "bin/baton", "baton binary to measure")
 	fs.StringVar(&t.before, "before", "", "second baton binary, measured in the same rounds")
 	fs.BoolVar(&t.noPeer, "no-peer", false, "measure only baton, without the other systems")
-	t.etcdTiming = baseline.Timing{Heartbeat: 10 * time.Millisecond, Election: 100 * time.Millisecond}
 	return fs
 }
 
@@ -143,12 +142,12 @@ func (t *testbed) path(name string) string {
 	return filepath.Join(t.dir, name)
 }
 
-func (t *testbed) startBaton(ctx context.Context, name, binary, directory string) error {
+func (t *testbed) startBaton(ctx context.Context, name, binary string) error {
 	hosts, err := t.network.addHosts(ctx, t.nodes())
 	if err != nil {
 		return err
 	}
-	s, err := t.addBaton(name, binary, config.InitOptions{Out: t.path(directory), Fund: funds(), Hosts: hosts})
+	s, err := t.addBaton(name, binary, config.InitOptions{Out: t.path(name), Fund: funds(), Hosts: hosts})
 	if err != nil {
 		return err
 	}
@@ -183,9 +182,9 @@ func (t *testbed) start(ctx context.Context, s *system) error {
 
 // startAll starts baton, and then the systems that it is compared with.
 func (t *testbed) startAll(ctx context.Context, peers ...string) error {
-	err := t.startBaton(ctx, "baton", t.baton, "baton")
+	err := t.startBaton(ctx, "baton", t.baton)
 	if err == nil && t.before != "" {
-		err = t.startBaton(ctx, "before", t.before, "before")
+		err = t.startBaton(ctx, "before", t.before)
 	}
 	for _, peer := range peers {
 		if err == nil && !t.noPeer {

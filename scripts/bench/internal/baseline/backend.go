@@ -2,6 +2,7 @@ package baseline
 
 import (
 	"context"
+	"errors"
 	"net/url"
 	"sync"
 
@@ -11,6 +12,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
+
+var errNotOffered = errors.New("the peer does not support this request")
 
 // backend stubs out the methods of server.Backend that require blocks, which the peer systems do not have.
 type backend struct {
@@ -94,7 +97,7 @@ func (b backend) UpgradeStatus(context.Context) (api.Upgrade, error) {
 // Gatherer implements server.Backend.
 func (b backend) Gatherer() prometheus.Gatherer { return b.reg }
 
-// submitter is a [Node], a [Comet] or an [Etcd]. The server has already verified the transactions that it receives.
+// submitter is a [Node] or a [Comet]. The server has already verified the transactions that it receives.
 type submitter interface {
 	submit(ctx context.Context, tx *chain.Tx) (api.Receipt, error)
 }

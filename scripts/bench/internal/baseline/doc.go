@@ -9,6 +9,6 @@
 //
 // [Comet] is the same ledger as the application of a CometBFT validator.
 //
-// [Etcd] is a third system, used only to measure failovers and leadership transfers. It is an embedded etcd with the
-// same HTTP API.
+// [Etcd] is a third system, used only to measure failovers. It is an embedded etcd that reports its status and
+// accounts through the same HTTP API.
 package baseline

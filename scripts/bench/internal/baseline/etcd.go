@@ -5,12 +5,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
@@ -31,10 +30,7 @@ type Etcd struct {
 	backend
 }
 
-var (
-	_ server.Backend      = (*Etcd)(nil)
-	_ server.AdminBackend = (*Etcd)(nil)
-)
+var _ server.Backend = (*Etcd)(nil)
 
 // RunEtcd runs a node until ctx is done. It then transfers leadership, and shuts down the API and etcd.
 func RunEtcd(ctx context.Context, cfg Config) error {
@@ -69,11 +65,6 @@ func RunEtcd(ctx context.Context, cfg Config) error {
 	}
 	defer n.etcd.Close()
 	log := zerolog.New(os.Stderr).Level(zerolog.InfoLevel)
-	admin := server.NewAdmin(cfg.DataDir, n, log)
-	if err := admin.Start(ctx); err != nil {
-		return err
-	}
-	defer func() { _ = admin.Shutdown(context.WithoutCancel(ctx)) }()
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	go func() {
@@ -86,50 +77,9 @@ func RunEtcd(ctx context.Context, cfg Config) error {
 	return serve(serving, n.self.API, n, ex, log, n.etcd.Err())
 }
 
-// submit returns once the transaction has been applied.
-func (e *Etcd) submit(ctx context.Context, tx *chain.Tx) (api.Receipt, error) {
-	sender := tx.Sender()
-	put := &etcdserverpb.PutRequest{Key: sender[:], Value: binary.BigEndian.AppendUint64(nil, tx.Nonce()+1)}
-	for {
-		revision, err := e.put(ctx, put)
-		if err == nil {
-			return api.Receipt{Hash: tx.Raw().Hash(), Height: block.Height(revision)}, nil
-		}
-		if ctx.Err() != nil {
-			return api.Receipt{}, api.UnknownOutcome()
-		}
-	}
-}
-
-var errNewLeader = errors.New("the leader has changed")
-
-// put makes one attempt, and abandons it when the leader changes. It would otherwise wait for seconds, because etcd
-// does not retry a proposal that the old leader has lost.
-func (e *Etcd) put(ctx context.Context, r *etcdserverpb.PutRequest) (revision int64, err error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	changed := e.etcd.Server.LeaderChangedNotify()
-	go func() {
-		select {
-		case <-changed:
-			cancel(errNewLeader)
-		case <-ctx.Done():
-		}
-	}()
-	if e.etcd.Server.Lead() == 0 {
-		<-ctx.Done()
-		return 0, context.Cause(ctx)
-	}
-	resp, err := e.etcd.Server.Put(ctx, r)
-	if err != nil {
-		return 0, err
-	}
-	return resp.Header.Revision, nil
-}
-
-// SubmitParsed implements server.Backend.
-func (e *Etcd) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
-	return submitEach(ctx, e, txs, wait)
+// SubmitParsed implements server.Backend. It rejects all transactions, because clients write through etcd's own API.
+func (e *Etcd) SubmitParsed(_ context.Context, txs []chain.Parsed, _ api.Wait) []api.Outcome {
+	return slices.Repeat([]api.Outcome{{Err: errNotOffered}}, len(txs))
 }
 
 // Latest implements server.Backend.
@@ -184,55 +134,3 @@ func (e *Etcd) Leading() bool { return e.etcd.Server.Leader() == e.etcd.Server.M
 
 // HoldsLease implements server.Backend.
 func (e *Etcd) HoldsLease(context.Context) bool { return e.Leading() }
-
-// LeaderTransfer implements server.AdminBackend. It works only on the leader and ignores the chosen successor.
-func (e *Etcd) LeaderTransfer(ctx context.Context, _ string) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	for _, m := range e.etcd.Server.Cluster().Members() {
-		if m.ID != e.etcd.Server.MemberID() {
-			return e.etcd.Server.MoveLeader(ctx, e.etcd.Server.Lead(), uint64(m.ID))
-		}
-	}
-	return errors.New("no other member")
-}
-
-var errNotOffered = errors.New("the peer does not support this request")
-
-// MemberChange implements server.AdminBackend.
-func (e *Etcd) MemberChange(context.Context, api.MemberRequest) error { return errNotOffered }
-
-// ProposeUpgrade implements server.AdminBackend.
-func (e *Etcd) ProposeUpgrade(context.Context, string, bool) error { return errNotOffered }
-
-// UpgradeWarnings implements server.AdminBackend.
-func (e *Etcd) UpgradeWarnings(string) []string { return nil }
-
-// CancelUpgrade implements server.AdminBackend.
-func (e *Etcd) CancelUpgrade(context.Context) error { return errNotOffered }
-
-// RehearseUpgrade implements server.AdminBackend.
-func (e *Etcd) RehearseUpgrade(context.Context, api.RehearsalRequest) (api.Rehearsal, error) {
-	return api.Rehearsal{}, errNotOffered
-}
-
-// Reload implements server.AdminBackend.
-func (e *Etcd) Reload(context.Context) (api.Reloaded, error) {
-	return api.Reloaded{}, errNotOffered
-}
-
-// Export implements server.AdminBackend.
-func (e *Etcd) Export(context.Context, io.Writer, block.Height, block.Height, bool) error {
-	return errNotOffered
-}
-
-// Signers implements server.AdminBackend.
-func (e *Etcd) Signers() block.Signers { return block.Signers{} }
-
-// PrepareRotation implements server.AdminBackend.
-func (e *Etcd) PrepareRotation(bool) (api.RotationRequest, error) {
-	return api.RotationRequest{}, errNotOffered
-}
-
-// RotateProcessor implements server.AdminBackend.
-func (e *Etcd) RotateProcessor(context.Context, block.Grant, bool) error { return errNotOffered }
