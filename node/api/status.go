@@ -108,8 +108,7 @@ type Height struct {
 	Height block.Height `json:"height"`
 }
 
-// Leader is the response to GET /leader. On the HTTP API only the leader returns it, whereas on the admin socket every
-// node does.
+// Leader is the response to GET /leader, which only the leader returns, and to a leadership transfer.
 type Leader struct {
 	// Leader is the id of the leader, or empty if none is known.
 	Leader string `json:"leader"`

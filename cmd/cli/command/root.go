@@ -98,7 +98,7 @@ func newRoot(p *Program) *cobra.Command {
 		flagset.Group("token", "Create tokens for the API", newTokenIssueCmd()),
 		flagset.Group("block", "Show, verify, export and import blocks", newBlockShowCmd(p), newBlockVerifyCmd(p),
 			newBlockExportCmd(p), newBlockImportCmd(p)),
-		flagset.Group("leader", "Show or transfer leadership", newLeaderShowCmd(p), newLeaderTransferCmd(p)),
+		flagset.Group("leader", "Transfer leadership", newLeaderTransferCmd(p)),
 		flagset.Group("member", "List or change the members of the cluster", newMemberListCmd(p),
 			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p),
 			newMemberRemoveCmd(p), newMemberPromoteCmd(p), newMemberLeaveCmd(p)),

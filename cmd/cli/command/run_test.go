@@ -79,7 +79,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 	clitest.MustHave(t, good(t, transfer...), "block 1") // waits for the node to start
 	clitest.MustHave(t, words(good(t, "status", "--config", conf, "--wait", "2m")), "OK: 1 of 1 voters", "* node1",
 		"leader 1 0")
-	clitest.MustHave(t, good(t, "leader", "show", "--config", conf), "node1 leads")
+	clitest.MustHave(t, good(t, "member", "list", "--config", conf), "node1")
 	clitest.MustHave(t, good(t, "block", "show", "latest", "--config", conf), "(verified)", receiver)
 
 	// A running node exports only signed blocks. Retry, because a signature is stored shortly after its block.

@@ -31,14 +31,15 @@ func TestHaltedNodeServesTheAdminSocket(t *testing.T) {
 	old.set(0, "api.auth", "tokens")
 	old.start()
 	until(t, old.on(0, "status"), "HALTED: ", "split brain", "exit 2")
-	clitest.MustHave(t, refused(t, old.on(0, "leader show")...), "split brain")
+	clitest.MustHave(t, refused(t, old.on(0, "member list")...), "split brain")
 	clitest.MustHave(t, refused(t, old.on(0, "reload")...), "split brain")
 	clitest.MustHave(t, good(t, old.on(0, "history")...), "starts with version") // needs no running node
 
 	// After `recover keep`, the node resumes and serves the admin socket normally again.
 	next.stop()
 	good(t, old.on(0, "recover keep --chain-id mine")...)
-	until(t, old.on(0, "leader show"), "node1 leads")
+	until(t, old.on(0, "member list"), "node1", "exit 0")
+	until(t, old.on(0, "status"), "* node1")
 }
 
 // The environment configures an HTTP proxy that cannot reach the cluster, and the status must name that proxy. Go reads

@@ -247,16 +247,14 @@ func TestAdminCommands(t *testing.T) {
 	node := adminNode{to: make(chan string, 2)}
 	admintest.Serve(t, data, node)
 
-	if got := good(t, "leader", "show", "--config", conf); got != "node2 leads, term 4\n" {
-		t.Errorf("leader show prints %q", got)
+	if got := good(t, "leader", "transfer", "--config", conf, "--to", "node1"); got != "node2 leads, term 4\n" {
+		t.Errorf("leader transfer prints %q", got)
 	}
 	var leader api.Leader
-	clitest.ReadJSON(t, good(t, "leader", "show", "--json", "--config", conf), &leader)
+	clitest.ReadJSON(t, good(t, "leader", "transfer", "--json", "--config", conf), &leader)
 	if leader.Leader != "node2" || leader.Term != 4 {
 		t.Errorf("leader = %+v", leader)
 	}
-	good(t, "leader", "transfer", "--config", conf, "--to", "node1")
-	good(t, "leader", "transfer", "--config", conf)
 	if a, b := <-node.to, <-node.to; a != "node1" || b != "" {
 		t.Errorf("transferred to %q and %q", a, b)
 	}

@@ -55,7 +55,7 @@ func diaryProgram(t *testing.T) (p *Program, conf, url string) {
 		conf:  filepath.Join(dir, "node1", "config.json"),
 	}
 	t.Cleanup(u.start(t, u.newer))
-	u.await(t, "node1", "leader", "show")
+	u.await(t, "* node1", "status")
 	return u.newer, u.conf, "http://" + apiListen(t, u.conf)
 }
 

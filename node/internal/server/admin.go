@@ -40,7 +40,6 @@ func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 	a.conns.Pool = fairshare.NewPool(adminConns)
 	one := fairshare.NewPool(1)
 	a.router = newRouter(log, nil, adminTimeout, []route{
-		{method: http.MethodGet, path: "/leader", handle: a.getLeader},
 		{method: http.MethodPost, path: "/leader/transfer", pool: one, handle: a.postTransfer},
 		{method: http.MethodGet, path: "/members", handle: a.getMembers},
 		{method: http.MethodPost, path: "/members", pool: one, handle: a.postMembers},
@@ -112,12 +111,6 @@ func (a *Admin) Shutdown(ctx context.Context) error {
 	if err := a.http.Shutdown(ctx); err != nil {
 		return fmt.Errorf("admin socket: %w", err)
 	}
-	return nil
-}
-
-// getLeader handles GET /leader.
-func (a *Admin) getLeader(w http.ResponseWriter, _ *http.Request) error {
-	a.router.writeJSON(w, http.StatusOK, leaderOf(a.backend.Status()))
 	return nil
 }
 
@@ -211,7 +204,8 @@ func (a *Admin) postTransfer(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	a.log.Info().Str("to", req.To).Msg("transferred leadership at operator's request")
-	return a.getLeader(w, r)
+	a.router.writeJSON(w, http.StatusOK, leaderOf(a.backend.Status()))
+	return nil
 }
 
 // postReload handles POST /reload and responds with the config keys that changed.

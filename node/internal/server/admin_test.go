@@ -61,10 +61,6 @@ func TestAdmin(t *testing.T) {
 	}
 	dir := t.TempDir()
 	startAdmin(t, dir, b)
-	if a := askAdmin(t, dir, "GET", "/leader", ""); a.status != 200 ||
-		a.body != `{"leader":"node1","term":3,"lease_ms":70}`+"\n" {
-		t.Errorf("leader: %d %s", a.status, a.body)
-	}
 	if a := askAdmin(t, dir, "GET", "/members", ""); a.status != 200 ||
 		a.body != `{"members":[],"config_version":0,"quorum":2}`+"\n" {
 		t.Errorf("members: %d %s", a.status, a.body)
@@ -74,7 +70,7 @@ func TestAdmin(t *testing.T) {
 	}
 	for _, body := range []string{`{"to":"node2"}`, `{"to":""}`, `{}`, ``} {
 		if a := askAdmin(t, dir, "POST", "/leader/transfer", body); a.status != 200 ||
-			!strings.Contains(a.body, `"leader":"node1"`) {
+			a.body != `{"leader":"node1","term":3,"lease_ms":70}`+"\n" {
 			t.Errorf("transfer %s: %d %s", body, a.status, a.body)
 		}
 	}

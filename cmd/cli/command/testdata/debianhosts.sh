@@ -17,7 +17,7 @@ for i in 1 2; do
 	on $i "$B" run --config "$D/c/node$i/config.json" >"$D/log$i" 2>&1 &
 done
 trap 'cat "$D"/log? >&2' ERR
-on 1 timeout 120 sh -c 'until "$B" leader show --config "$D/c/node1/config.json" | grep leads; do sleep 0.1; done'
+on 1 timeout 120 sh -c 'until "$B" status --config "$D/c/node1/config.json" | grep -o "^[*] node"; do sleep 0.1; done'
 on 1 "$B" block show latest --config "$D/c/node1/config.json"
 on 2 "$B" block show latest --api http://alpha:7002
 on 1 ss -lntu

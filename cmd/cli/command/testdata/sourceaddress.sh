@@ -62,7 +62,7 @@ eventually says '3 of 3 voters' 1 status
 # The leader's supervisor sends the exit notice, and the followers probe the leader's peer port.
 kill_leader() {
 	local leader
-	leader=$(baton 1 leader show | grep -oP 'node\K\d(?=.* leads)') || return
+	leader=$(baton 1 status | grep -oP '^\* node\K\d') || return
 	kill -9 "$(grep -lsP "^PPid:\t${pids[leader]}\$" /proc/[0-9]*/status | cut -d/ -f3)"
 }
 eventually kill_leader
