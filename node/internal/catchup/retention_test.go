@@ -1,0 +1,75 @@
+package catchup
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/admin/archive"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// signedChain is a fake Chain whose state names the processor key.
+type signedChain struct {
+	oldEvents
+	state *chain.State
+}
+
+func (c signedChain) State() *chain.State { return c.state }
+
+// TestImportStopsAtRetentionPeriod verifies that a node that has pruned blocks can import them again, as far back as
+// its retention period reaches.
+func TestImportStopsAtRetentionPeriod(t *testing.T) {
+	const base, retainFrom = 90, 60
+	blocks := storetest.Chain(100)
+	s := storetest.Open(t, vfs.NewMem())
+	storetest.WriteChain(t, s, blocks)
+	storetest.Prune(t, s, base)
+
+	ex, err := chain.New(&chain.Genesis{
+		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
+		Processor: chain.Processor{PublicKey: chain.PublicKey(storetest.Processor.Public().(ed25519.PublicKey))},
+	}, chain.Ledger{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, st, err := ex.Genesis(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := Import(t.Context(), Deps{
+		Store: s, Chain: signedChain{oldEvents{retainFrom: retainFrom}, st},
+		Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry()),
+	}, encodeHistory(t, blocks[1:]))
+	want := api.ImportedHistory{Blocks: base - retainFrom, From: retainFrom, RetainsFrom: retainFrom}
+	if got != want || err != nil {
+		t.Errorf("Import = %+v, %v; want %+v", got, err, want)
+	}
+}
+
+func encodeHistory(t *testing.T, blocks []*block.Block) *bytes.Buffer {
+	t.Helper()
+	var history bytes.Buffer
+	w, err := archive.NewHistoryWriter(&history)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, b := range slices.Backward(blocks) {
+		err = errors.Join(err, w.Write(archive.OldBlock{Final: storetest.Final(b)}))
+	}
+	if err := errors.Join(err, w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return &history
+}
