@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/settings"
@@ -201,11 +200,6 @@ func (p Program) joinTemplate(like *Config, opts JoinOptions) (*template, error)
 	}
 	if t.files[processorKeyFile] = opts.ProcessorKey; opts.ProcessorKey == nil {
 		if t.files[processorKeyFile], err = like.readSecret(paths.ProcessorKey); err != nil {
-			return nil, err
-		}
-	}
-	if path, ok := strings.CutPrefix(like.Raftify.Encrypt, filePrefix); ok {
-		if t.files[gossipKeyFile], err = like.readSecret(like.Resolve(path)); err != nil {
 			return nil, err
 		}
 	}

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -63,8 +62,7 @@ func TestJoin(t *testing.T) {
 	if c.Raftify.Expect != 3 || c.Raftify.MaxNodes != 4 || c.DataDir != "/var/lib/baton/data" {
 		t.Errorf("expect %d, max_nodes %d, data_dir %s", c.Raftify.Expect, c.Raftify.MaxNodes, c.DataDir)
 	}
-	if !n.ProcessorKey.Equal(old.ProcessorKey) || !bytes.Equal(n.GossipKeys[0], old.GossipKeys[0]) ||
-		n.NodeKey.Equal(old.NodeKey) {
+	if !n.ProcessorKey.Equal(old.ProcessorKey) || n.NodeKey.Equal(old.NodeKey) {
 		t.Error("other secrets")
 	}
 	if err := n.CheckProcessorKey(); err != nil {
@@ -164,7 +162,7 @@ func TestCopiesOfAConfigKeepItsSecrets(t *testing.T) {
 		original, joined, restored os.FileMode
 	}{
 		"no secret":       {"log.level", "warn", 0o644, 0o644, 0o644},
-		"gossip key":      {"raftify.encrypt", strings.TrimSpace(NewGossipKey()), 0o644, 0o600, 0o644}, // a new key
+		"database":        {"index.database", "postgres://me:password@host/db", 0o644, 0o600, 0o600},
 		"hidden original": {"app", `{"password":"x"}`, 0o640, 0o600, 0o600},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -79,8 +79,8 @@ func decodeBackupKey(data []byte) (key BackupKey, err error) {
 	return key, nil
 }
 
-// Bundle contains the files that [Program.Restore] needs to set up new processors. It includes neither a node key nor
-// the gossip key. Its secrets are not passphrase-protected, because the passphrase may be lost along with the machine.
+// Bundle contains the files that [Program.Restore] needs to set up new processors. It does not include a node key.
+// Its secrets are not passphrase-protected, because the passphrase may be lost along with the machine.
 type Bundle struct {
 	Config json.RawMessage `json:"config"`
 	// Genesis and Processor are the contents of the genesis file and the processor key file. They are omitted from the
@@ -104,7 +104,6 @@ func (n *Node) Bundle() (b Bundle, err error) {
 	if b.Files, err = c.readOptionalFiles(c.secrets().read); err != nil {
 		return b, err
 	}
-	c.Raftify.Encrypt = filePrefix + gossipKeyFile
 	b.Notes = c.dropMachineSettings()
 	if c.Keys.Passphrase != "" {
 		b.Notes = append(b.Notes, "the keys of "+c.ID+" had a passphrase, but the new key files are not encrypted")
@@ -146,7 +145,7 @@ func (p Program) Template(b *Bundle) (*Config, error) {
 	return c, nil
 }
 
-// Restore writes one directory per host into out (node1, node2 and so on), with new node keys and a new gossip key.
+// Restore writes one directory per host into out (node1, node2 and so on), with new node keys.
 // Each host is HOST, or HOST=LOCAL for a machine behind NAT. The nodes get their files from the bundle, and their
 // ports and settings from like, which must come from [Program.Template]. They do not get permission to bootstrap a new
 // chain.
@@ -161,9 +160,7 @@ func (p Program) Restore(b *Bundle, like *Config, hosts []string, out string) (*
 	}
 	c := *like
 	c.setMembers(machines) // as in `init`, these machines are the entire cluster
-	t := template{config: &c, files: map[string][]byte{
-		genesisName: b.Genesis, processorKeyFile: b.Processor, gossipKeyFile: []byte(NewGossipKey()),
-	}}
+	t := template{config: &c, files: map[string][]byte{genesisName: b.Genesis, processorKeyFile: b.Processor}}
 	for _, f := range c.optionalFiles() { // use only known names, so that an archive cannot write elsewhere
 		if data, has := b.Files[f.name]; has {
 			t.files[f.name] = data

@@ -121,8 +121,8 @@ type Keys struct {
 	// Token is the path of a file containing the bearer token that the node sends with its requests to upstream,
 	// sync.sources and api.indexers. It is optional.
 	Token string `json:"token"`
-	// Passphrase specifies where to read the passphrase for encrypted key files, including the gossip key file:
-	// file:PATH, env:NAME for an environment variable, or credential:NAME for a systemd credential.
+	// Passphrase specifies where to read the passphrase for encrypted key files: file:PATH, env:NAME for an
+	// environment variable, or credential:NAME for a systemd credential.
 	Passphrase Passphrase `json:"passphrase"`
 }
 
@@ -136,10 +136,9 @@ type Raftify struct {
 	// Expect is the number of nodes that bootstrap the cluster when it first starts. The nodes with the smallest ids
 	// are chosen. It must be more than half of the nodes in raftify.peer_list.
 	Expect int `json:"expect" unit:"nodes"`
-	// Encrypt is the key that encrypts gossip, either in hex (16, 24 or 32 bytes) or as file:PATH. During a key
-	// rotation, list several keys separated by commas or newlines: the first encrypts outgoing messages, and all are
-	// accepted for incoming messages. A reload replaces the keys, but turning encryption on or off requires a restart.
-	Encrypt string `json:"encrypt" reload:"yes"`
+	// Encrypt is ignored, because node keys encrypt the traffic between nodes. It is accepted so that you can paste a
+	// raftify.json file into this section, and is dropped whenever a command writes the config.
+	Encrypt ignored `json:"encrypt,omitempty"`
 	// Performance is a multiplier for the election timings. 1 is the fastest.
 	Performance int `json:"performance" unit:"factor"`
 	// LogLevel is the minimum level of log messages about elections: DEBUG, INFO, WARN or ERR.
@@ -231,8 +230,8 @@ type Timing struct {
 	ElectionTimeout settings.Duration `json:"election_timeout"`
 }
 
-// DefaultConfig returns the default configuration. It does not pass validation as it is, because the node's id, the
-// gossip key and the peers have no defaults.
+// DefaultConfig returns the default configuration. It does not pass validation as it is, because the node's id and
+// the peers have no defaults.
 func DefaultConfig() Config {
 	s := settings.Default()
 	s.API.Listen = "127.0.0.1:7002"
@@ -332,7 +331,7 @@ func (c *Config) Files() (paths []string) {
 		c.GenesisFile, k.Node, k.Processor, k.App, k.Bridge, k.Listener, k.Approver, k.Submitter, c.API.TLSCert,
 		c.API.TLSKey, c.API.Auth, k.Token,
 	}
-	secrets := []string{c.Raftify.Encrypt, string(k.Passphrase), c.Index.Database}
+	secrets := []string{string(k.Passphrase), c.Index.Database}
 	for _, w := range c.Index.Webhooks {
 		secrets = append(secrets, w.Secret)
 	}

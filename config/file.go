@@ -36,8 +36,7 @@ func (c *Config) Encode() []byte {
 // secret reports whether a copy of c may contain a secret and must therefore be hidden from other users. We cannot
 // recognize secrets in the app section, so a config whose original file was private also counts as secret.
 func (c *Config) secret() bool {
-	return c.private || c.Raftify.Encrypt != "" && !isFile(c.Raftify.Encrypt) ||
-		strings.HasPrefix(c.Index.Database, "postgres") ||
+	return c.private || strings.HasPrefix(c.Index.Database, "postgres") ||
 		slices.ContainsFunc(c.Bridges, func(b Bridge) bool { return slices.ContainsFunc(b.RPC, mayHaveKey) })
 }
 

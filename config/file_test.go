@@ -42,6 +42,9 @@ func setKey(path, key, value string) error {
 func TestEncodeKeepsEveryKey(t *testing.T) {
 	defaults := DefaultConfig()
 	for key, old := range defaults.Values() {
+		if key == "raftify.encrypt" {
+			continue // see TestPastedGossipKeyIsIgnored
+		}
 		c := DefaultConfig()
 		texts := []string{"7", "7h", "true", "false", `{"Key":1}`, `[{"rpc":["x"]}]`, "[{}]"}
 		if !slices.ContainsFunc(texts, func(text string) bool {
@@ -131,6 +134,29 @@ func TestServiceIgnoresLines(t *testing.T) {
 		got := readService([]string{dir}, "baton.service").Words("Environment")
 		if want := []string{"A=1", "B=2"}; !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
+
+// The key in a pasted raftify.json has no effect. It may be the secret of another cluster, so it must not spread to the
+// configs of new members or to backups.
+func TestPastedGossipKeyIsIgnored(t *testing.T) {
+	path := configFile(t)
+	original, key := contentOf(t, path), strings.Repeat("ab", 32)
+	if bytes.Contains(original, []byte("encrypt")) {
+		t.Errorf("init wrote raftify.encrypt:\n%s", original)
+	}
+	t.Setenv("BATON_RAFTIFY_ENCRYPT", key)
+	for _, value := range []any{"", key, "file:missing.key", []string{key, "file:missing.key"}} {
+		if err := os.WriteFile(path, edited(t, original, "raftify.encrypt", value), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		n, err := baton.Open(path)
+		if err != nil {
+			t.Fatalf("%q: %v", value, err)
+		}
+		if got := n.Config.Encode(); !bytes.Equal(got, original) || NodeConfig(n).Raftify.Encrypt != nil {
+			t.Errorf("%q changed the config:\n%s", value, got)
 		}
 	}
 }

@@ -102,9 +102,6 @@ func TestInitWritesWhatOpenAccepts(t *testing.T) {
 				if err := n.CheckProcessorKey(); err != nil {
 					t.Error(err)
 				}
-				if len(n.GossipKeys) != 1 || len(n.GossipKeys[0]) != 32 {
-					t.Errorf("gossip keys %x", n.GossipKeys)
-				}
 			}
 		})
 	}
@@ -200,7 +197,7 @@ func TestInitSystemd(t *testing.T) {
 	if err := os.RemoveAll(out); err != nil {
 		t.Fatal(err)
 	}
-	for _, key := range []string{"node.json", "processor.json", "gossip.key"} { // CopyFS does not copy modes
+	for _, key := range []string{"node.json", "processor.json"} { // CopyFS does not copy modes
 		if err := os.Chmod(filepath.Join(moved, "keys", key), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -205,49 +203,6 @@ func (s Service) readPrivate(path string, limit int64) ([]byte, error) {
 			shellquote.Path(path))
 	}
 	return readAll(f, path, limit)
-}
-
-// gossipKeys returns the keys in raftify.encrypt, or nil if it is empty. The first key encrypts outgoing gossip, and
-// the others are accepted during a key rotation. If the keys are in a file, its path is relative to the directory of
-// config.json. The file must be readable only by its owner, and may be encrypted.
-func (c *Config) gossipKeys(s *secrets) (keys [][]byte, err error) {
-	text := c.Raftify.Encrypt
-	if text == "" {
-		return nil, nil
-	}
-	if path, isFile := strings.CutPrefix(text, filePrefix); isFile {
-		keys, err = readKey(s, c.Resolve(path), func(b []byte) ([][]byte, error) { return parseGossipKeys(string(b)) })
-	} else {
-		keys, err = parseGossipKeys(text)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("raftify.encrypt: %w", err)
-	}
-	return keys, nil
-}
-
-// maxGossipKeys is the maximum number of keys in raftify.encrypt. A key rotation needs up to three.
-const maxGossipKeys = 4
-
-// parseGossipKeys parses keys that are separated by commas or white space.
-func parseGossipKeys(text string) ([][]byte, error) {
-	var keys [][]byte
-	for field := range strings.FieldsFuncSeq(text, func(r rune) bool {
-		return r == ',' || r == ' ' || r == '\t' || r == '\r' || r == '\n'
-	}) {
-		key, err := hex.DecodeString(field)
-		if err != nil || (len(key) != 16 && len(key) != 24 && len(key) != 32) {
-			return nil, errors.New("not a key of 32, 48 or 64 hex digits")
-		}
-		if slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, key) }) {
-			return nil, errors.New("the same key appears twice")
-		}
-		keys = append(keys, key)
-	}
-	if len(keys) == 0 || len(keys) > maxGossipKeys {
-		return nil, fmt.Errorf("not a key: %d keys, want 1 to %d of 32, 48 or 64 hex digits", len(keys), maxGossipKeys)
-	}
-	return keys, nil
 }
 
 // secrets returns a reader for the secret files that c refers to.

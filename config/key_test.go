@@ -86,35 +86,6 @@ func TestDecodeKeyRefuses(t *testing.T) {
 	}
 }
 
-func TestGossipKey(t *testing.T) {
-	dir := t.TempDir()
-	write := func(name, text string, mode os.FileMode) {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), mode); err != nil {
-			t.Fatal(err)
-		}
-	}
-	write("good.key", strings.Repeat("ab", 32)+"\n", 0o600)
-	write("open.key", strings.Repeat("ab", 32), 0o644)
-	write("bad.key", "hello", 0o600)
-	cfg := DefaultConfig()
-	cfg.dir = dir
-	for encrypt, want := range map[string]string{
-		"file:good.key": "", "file:open.key": "is readable by other users", "file:bad.key": "not a key",
-		"file:none": "no such file",
-		"":          "", strings.Repeat("ab", 16): "", "file:" + filepath.Join(dir, "good.key"): "",
-	} {
-		cfg.Raftify.Encrypt = encrypt
-		key, err := cfg.gossipKeys(cfg.secrets())
-		if want == "" && (err != nil || (encrypt != "" && len(key) != 1)) {
-			t.Errorf("%q: %x, %v", encrypt, key, err)
-		}
-		if want != "" && (err == nil || !strings.Contains(err.Error(), want) ||
-			!strings.Contains(err.Error(), "raftify.encrypt")) {
-			t.Errorf("%q: %v, want %q", encrypt, err, want)
-		}
-	}
-}
-
 // A key file with mode 0440 is accepted if the process belongs to the file's group, or if the file is a systemd
 // credential, whose group is root.
 func TestKeyModes(t *testing.T) {

@@ -31,18 +31,18 @@ const (
 // program, and requires that each key is read by code outside the packages config and settings, or by a function that
 // such code calls, such as NodeConfig.
 func TestEveryKeyIsRead(t *testing.T) {
-	// raftify.id exists so that a raftify.json can be pasted into the config. It must be empty or equal to id.
-	validatedOnly := []string{"raftify.id"}
+	// These keys exist only so that a raftify.json can be pasted into the config.
+	withoutEffect := []string{"raftify.id", "raftify.encrypt"}
 
 	program := typeCheck(t, modulePath+"cmd/cli")
 	read := program.fieldsRead()
 	for key, field := range program.keyFields("", reflect.TypeFor[Config]()) {
-		switch exempt := slices.Contains(validatedOnly, key); {
+		switch exempt := slices.Contains(withoutEffect, key); {
 		case !read[field] && !exempt:
 			t.Errorf("the key %s has no effect, because nothing reads it: pass it to the node in NodeConfig, "+
 				"or use it in a command or a module", key)
 		case read[field] && exempt:
-			t.Errorf("the key %s is read: remove it from validatedOnly", key)
+			t.Errorf("the key %s is read: remove it from withoutEffect", key)
 		}
 	}
 }

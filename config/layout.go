@@ -23,7 +23,6 @@ type layout struct {
 	InitOptions
 	program   Program
 	processor ed25519.PrivateKey
-	gossip    string // content of the gossip key file
 	machines  []machine
 
 	nodeConfigs []*Config // configs of the processors written so far
@@ -163,10 +162,9 @@ func recordBlockZero(g *chain.Genesis, apps []chain.App) error {
 	return g.Validate()
 }
 
-// generateKeys generates the processor key, the gossip key and a node key for each processor.
+// generateKeys generates the processor key and a node key for each processor.
 func (l *layout) generateKeys() error {
 	l.processor = NewKey()
-	l.gossip = NewGossipKey()
 	for i := range l.Nodes {
 		m, err := newMachine(nodeName(i), l.host(i), l.port(i, portGossip), l.port(i, portPeer))
 		if err != nil {
@@ -210,7 +208,7 @@ func (l *layout) template() (_ *template, err error) {
 	if l.others() > 0 {
 		cfg.Sync.Listen = joinAddr(own, l.BasePort+portSync) // replicas fetch blocks here
 	}
-	files := map[string][]byte{processorKeyFile: EncodeKey(l.processor), gossipKeyFile: []byte(l.gossip)}
+	files := map[string][]byte{processorKeyFile: EncodeKey(l.processor)}
 	if l.Systemd {
 		cfg.MetaDir = l.program.StateDir()
 		cfg.DataDir = filepath.Join(cfg.MetaDir, defaultDataDir)
@@ -242,9 +240,6 @@ func (l *layout) writeQuorum(name string, q KofN) (chain.SignerSet, error) {
 
 // NewKey generates an Ed25519 key using crypto/rand.
 func NewKey() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(randomBytes(ed25519.SeedSize)) }
-
-// NewGossipKey generates a gossip key using crypto/rand, and returns it as the content of a key file.
-func NewGossipKey() string { return hex.EncodeToString(randomBytes(32)) + "\n" }
 
 func randomBytes(n int) []byte {
 	b := make([]byte, n)

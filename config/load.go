@@ -141,6 +141,7 @@ func decode(data []byte) (*Config, error) {
 	if section.App != nil {
 		v.Set("app", string(*section.App)) // pass it as a string, because viper would lower-case its keys
 	}
+	v.Set("raftify.encrypt", "") // it is ignored, and may be an array
 	return &cfg, v.Unmarshal(&cfg, decodeOptions)
 }
 
@@ -289,6 +290,16 @@ func setValue(v reflect.Value, text string) (err error) {
 	}
 	return nil
 }
+
+// ignored is the type of a key that is accepted but has no effect. It is always empty, so a secret in such a key is
+// never printed, copied to another node or backed up.
+type ignored string
+
+// UnmarshalJSON discards any value.
+func (*ignored) UnmarshalJSON([]byte) error { return nil }
+
+// UnmarshalText discards any value.
+func (*ignored) UnmarshalText([]byte) error { return nil }
 
 // Section is the raw JSON of a config section whose keys are defined by the application. The zero value is an empty
 // section.

@@ -36,8 +36,6 @@ type Node struct {
 	// that the node sends to other nodes, read from keys.token. It may be empty.
 	Tokens settings.Tokens
 	Token  string
-	// GossipKeys is nil if gossip is not encrypted. The first key encrypts, and the others are also accepted.
-	GossipKeys [][]byte
 	// Database is the connection string of the index database, with an absolute path for SQLite. It is empty if the
 	// node has no index. WebhookSecrets holds one secret for each entry in Index.Webhooks.
 	Database       string
@@ -90,7 +88,7 @@ func (p Program) OpenFiles(cfg *Config) (_ *Node, err error) {
 
 // loadProcessor loads the keys of a processor.
 func (n *Node) loadProcessor(secrets *secrets, paths Paths) error {
-	var errs [5]error
+	var errs [4]error
 	n.NodeKey, errs[0] = secrets.key(paths.NodeKey)
 	n.ProcessorKey, errs[1] = readKey(secrets, paths.ProcessorKey, func(data []byte) (ed25519.PrivateKey, error) {
 		f, _ := decodeKeyFile(data, KeyType) // DecodeKey below reports any error
@@ -100,11 +98,10 @@ func (n *Node) loadProcessor(secrets *secrets, paths Paths) error {
 	if paths.AppKey != "" {
 		n.AppKey, errs[2] = secrets.key(paths.AppKey)
 	}
-	n.GossipKeys, errs[3] = n.Config.gossipKeys(secrets)
 	if self, ok := n.Config.Self(); ok && errs[0] == nil {
 		want, err := ParsePublicKey(self.PublicKey)
 		if err == nil && !bytes.Equal(want, PublicKey(n.NodeKey)) {
-			errs[4] = fmt.Errorf("key file %s: its public key is %x, but peer.peers has %s for %s",
+			errs[3] = fmt.Errorf("key file %s: its public key is %x, but peer.peers has %s for %s",
 				paths.NodeKey, []byte(PublicKey(n.NodeKey)), self.PublicKey, self.ID)
 		}
 	}

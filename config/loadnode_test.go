@@ -20,9 +20,6 @@ func TestOpenChecksTheFiles(t *testing.T) {
 		{"processor key open to the group", func(dir string) error {
 			return os.Chmod(filepath.Join(dir, "node1/keys/processor.json"), 0o640)
 		}, []string{"keys/processor.json", "is readable by other users"}},
-		{"gossip key open to others", func(dir string) error {
-			return os.Chmod(filepath.Join(dir, "node1/keys/gossip.key"), 0o644)
-		}, []string{"raftify.encrypt", "keys/gossip.key"}},
 		{"no genesis", func(dir string) error {
 			return os.Remove(filepath.Join(dir, "genesis.json"))
 		}, []string{"genesis.json", "no such file"}},

@@ -38,9 +38,6 @@ func NodeConfig(files *Node) node.Config {
 	r.BindPort = c.Raftify.BindPort
 	r.AdvertiseAddr = c.Raftify.AdvertiseAddr
 	r.MaxNodes, r.Expect = c.Raftify.MaxNodes, c.Raftify.Expect
-	if len(files.GossipKeys) > 0 {
-		r.Encrypt, r.EncryptAlso = files.GossipKeys[0], files.GossipKeys[1:]
-	}
 	r.Performance = c.Raftify.Performance
 	r.DemoteAfter = c.Raftify.KickAfter.Std()
 	r.LogLevel = c.Raftify.LogLevel

@@ -22,7 +22,6 @@ const (
 	genesisName      = "genesis.json"
 	nodeKeyFile      = "keys/node.json"
 	processorKeyFile = "keys/processor.json"
-	gossipKeyFile    = "keys/gossip.key"
 	tlsCertFile      = "cert.pem"
 	tlsKeyFile       = "keys/key.pem"
 )
@@ -209,9 +208,6 @@ func (c *Config) nameFiles(files map[string][]byte) (notes []string) {
 	c.Keys.Processor = processorKeyFile
 	if _, has := files[genesisName]; has {
 		c.GenesisFile = genesisName
-	}
-	if _, has := files[gossipKeyFile]; has {
-		c.Raftify.Encrypt = filePrefix + gossipKeyFile
 	}
 	for _, f := range c.optionalFiles() {
 		if _, has := files[f.name]; !has {

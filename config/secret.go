@@ -236,8 +236,8 @@ func DecryptSecret(data []byte, passphrase string) ([]byte, error) {
 	return plain, nil
 }
 
-// ReadSecretFile reads a key file, gossip key file or key archive without decrypting it. It returns ErrKeyReadable if
-// other users can read the file.
+// ReadSecretFile reads a key file or key archive without decrypting it. It returns ErrKeyReadable if other users can
+// read the file.
 func (p Program) ReadSecretFile(path string) ([]byte, error) {
 	return p.secrets(path).config.service.readPrivate(path, maxSecretBytes)
 }
@@ -245,8 +245,7 @@ func (p Program) ReadSecretFile(path string) ([]byte, error) {
 // ReadSecrets reads a key archive from r, such as a pipe, until EOF.
 func ReadSecrets(r io.Reader) ([]byte, error) { return readAll(r, "the archive", maxSecretBytes) }
 
-// CheckSecret returns an error unless plain is an account key file, a backup key file or a gossip key. The error never
-// quotes plain.
+// CheckSecret returns an error unless plain is an account key file or a backup key file. The error never quotes plain.
 func CheckSecret(plain []byte) error {
 	if _, err := DecodeAccountKey(plain); err == nil {
 		return nil
@@ -254,10 +253,7 @@ func CheckSecret(plain []byte) error {
 	if _, err := decodeBackupKey(plain); err == nil {
 		return nil
 	}
-	if _, err := parseGossipKeys(string(plain)); err == nil {
-		return nil
-	}
-	return errors.New("neither a key file nor a gossip key")
+	return errors.New("not a key file")
 }
 
 // WriteSecretFile writes data to a new file with mode 0600 and syncs it. It fails if the file already exists.

@@ -43,7 +43,7 @@ func TestEncryptedKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"node.json", "processor.json", "gossip.key"} {
+	for _, name := range []string{"node.json", "processor.json"} {
 		path := filepath.Join(dir, "node1", "keys", name)
 		plain, err := baton.ReadSecretFile(path)
 		if err != nil {
@@ -82,8 +82,7 @@ func TestEncryptedKeys(t *testing.T) {
 			}
 		case err != nil:
 			t.Errorf("%q: %v", from, err)
-		case !n.NodeKey.Equal(before.NodeKey) || !n.ProcessorKey.Equal(before.ProcessorKey) ||
-			!bytes.Equal(n.GossipKeys[0], before.GossipKeys[0]):
+		case !n.NodeKey.Equal(before.NodeKey) || !n.ProcessorKey.Equal(before.ProcessorKey):
 			t.Errorf("%q: other keys than before", from)
 		}
 	}
@@ -142,27 +141,11 @@ func TestDecryptSecret(t *testing.T) {
 func TestCheckSecret(t *testing.T) {
 	key := NewKey()
 	for text, good := range map[string]bool{
-		string(EncodeKey(key)): true, strings.Repeat("ab", 32) + "\n": true,
-		strings.Repeat("ab", 32) + "\n" + strings.Repeat("cd", 16): true,
+		string(EncodeKey(key)): true, strings.Repeat("ab", 32) + "\n": false,
 		"hello": false, "": false, strings.Repeat("ab\n", 32): false,
 	} {
 		if err := CheckSecret([]byte(text)); (err == nil) != good {
 			t.Errorf("%.20q: %v", text, err)
-		}
-	}
-}
-
-func TestGossipKeyRing(t *testing.T) {
-	a, b := strings.Repeat("ab", 32), strings.Repeat("cd", 16)
-	for text, want := range map[string]int{
-		a: 1, a + "," + b: 2, a + "\n" + b + "\n": 2, " " + a + "\r\n\r\n" + b: 2, a + "," + a: 0,
-		a + "," + strings.ToUpper(a): 0, "": 0, a + ",x": 0,
-		strings.Repeat("01", 16) + "," + strings.Repeat("02", 16) + "," + strings.Repeat("03",
-			16) + "," + strings.Repeat("04", 16) + "," + b: 0,
-	} {
-		keys, err := parseGossipKeys(text)
-		if len(keys) != want || (err == nil) != (want > 0) {
-			t.Errorf("%q: %d keys, %v; want %d", text, len(keys), err, want)
 		}
 	}
 }

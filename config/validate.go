@@ -118,17 +118,6 @@ func (c *Config) validateRaftify(p *settings.Problems) {
 			"more than half of the %d nodes of raftify.peer_list, and at most all (%d to %d)",
 			n, n/2+1, max(n, 1))
 	}
-	switch {
-	case r.Encrypt == "" && n > 1:
-		p.Add("raftify.encrypt", "", "a key, since there is more than one peer: 32, 48 or 64 hex digits, or file:PATH")
-	case r.Encrypt == filePrefix:
-		p.Add("raftify.encrypt", r.Encrypt, "a path after file:")
-	case r.Encrypt != "" && !strings.HasPrefix(r.Encrypt, filePrefix):
-		if _, err := parseGossipKeys(r.Encrypt); err != nil {
-			p.Add("raftify.encrypt", "(hidden)",
-				"different keys of 32, 48 or 64 hex digits, separated by commas, or file:PATH")
-		}
-	}
 	p.InRange("raftify.performance", r.Performance, 1, 100)
 	p.OneOf("raftify.log_level", strings.ToUpper(r.LogLevel), "DEBUG", "INFO", "WARN", "ERR", "ERROR")
 	if !settings.ValidHost(r.BindAddr) {

@@ -289,18 +289,6 @@ func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer) error {
 	return nil
 }
 
-// SetGossipKeys replaces the gossip encryption keys (see driver.Node.SetKeys). It returns an error if called before
-// Run.
-func (n *Node) SetGossipKeys(keys [][]byte) error {
-	n.reload.Lock()
-	defer n.reload.Unlock()
-	if err := n.raft.SetKeys(keys); err != nil {
-		return err
-	}
-	n.gossipKeys = keys
-	return nil
-}
-
 // SetChainLimit changes Limits.ChainBytes and Limits.ChainBurst, which limit how fast the chain may grow while this
 // node is the leader.
 func (n *Node) SetChainLimit(bytesPerSecond, burst int) {

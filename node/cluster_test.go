@@ -90,7 +90,7 @@ func newCluster(t *testing.T, size int, tune func(*Config)) *testCluster {
 		cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key, cfg.Peer.Peers = p.ID, p.Addr, testKey(byte(i+1)), peers
 		cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = core.NodeID(p.ID), address(i), 7000
 		cfg.Raftify.Peers = gossip
-		cfg.Raftify.MaxNodes, cfg.Raftify.Expect, cfg.Raftify.Encrypt = size, size, make([]byte, 32)
+		cfg.Raftify.MaxNodes, cfg.Raftify.Expect = size, size
 		cfg.API.Listen = address(i) + ":7002"
 		cfg.Logger = zerolog.Nop()
 		if os.Getenv("BATON_TEST_LOG") != "" {

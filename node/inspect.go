@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -74,9 +73,7 @@ func (n *Node) checkup(ctx context.Context) api.Checkup {
 }
 
 func (n *Node) settings() api.Settings {
-	n.reload.Lock()
-	s := n.cfg.Settings(n.gossipKeys)
-	n.reload.Unlock()
+	s := n.cfg.Settings()
 	s.Genesis = n.finals.Genesis().Hash()
 	s.Tokens = n.Tokens().Fingerprint()
 	clear(s.Peers)
@@ -87,17 +84,13 @@ func (n *Node) settings() api.Settings {
 }
 
 // Settings returns the settings that must be consistent across all nodes. The genesis hash is left unset.
-func (c *Config) Settings(gossipKeys [][]byte) api.Settings {
+func (c *Config) Settings() api.Settings {
 	s := api.Settings{
 		Performance: c.Raftify.Performance, ElectionTimeoutMs: c.Raftify.Timings().MinElection.Milliseconds(),
 		KickAfterMs: c.Raftify.DemoteAfter.Milliseconds(), Peers: map[string]string{},
 	}
 	s.AppSection = len(c.AppSection) > 0
 	s.Tokens = c.API.ValidTokens.Fingerprint()
-	for _, key := range gossipKeys {
-		sum := sha256.Sum256(append([]byte("baton/gossip-fingerprint/v1\n"), key...))
-		s.GossipKeys = append(s.GossipKeys, hex.EncodeToString(sum[:8]))
-	}
 	for _, p := range c.Peer.Peers {
 		s.Peers[p.ID] = hex.EncodeToString(p.PublicKey)
 	}

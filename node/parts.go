@@ -207,7 +207,6 @@ func (n *Node) makeClusterParts() {
 	n.genesisCheck = cluster.NewGenesisCheck((*peerHandler)(n).ChainIdentity(), n.client, n.log)
 	n.examiner.ElectionTimeout = timings.MinElection
 	n.prober = cluster.NewProber(n.raft, n.client)
-	n.gossipKeys = append([][]byte{cfg.Raftify.Encrypt}, cfg.Raftify.EncryptAlso...)
 	var err error
 	if n.journal, err = history.Open(cfg.Machine.Disk, cfg.MetaDir, cfg.ID); err != nil {
 		n.log.Warn().Err(err).Msg("failed to read the cluster history; starting a new history")

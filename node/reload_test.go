@@ -158,15 +158,6 @@ func TestPeersAreMoved(t *testing.T) {
 		})
 		c.until("it is ready", func() bool { return c.nodes[2].Ready() == nil })
 
-		key := slices.Repeat([]byte{1}, 32)
-		old := make([]byte, 32)
-		for _, keys := range [][][]byte{{old, key}, {key, old}, {key}} {
-			for _, n := range c.nodes {
-				if err := n.SetGossipKeys(keys); err != nil {
-					t.Fatal(err)
-				}
-			}
-		}
 		leader := c.leader()
 		tx := c.transfer(0, 0, pub(c.users[1]), "1")
 		receipt, err := finally(t.Context(), c.nodes[leader], tx)

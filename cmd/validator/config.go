@@ -25,7 +25,7 @@ import (
 
 // config is the configuration file of one machine. Relative paths are resolved against the file's directory.
 type config struct {
-	// Raftify configures the election. It has the format of a raftify.json file; see driver.ParseConfig.
+	// Raftify configures the election. It has the format of a raftify.json file, but encrypt is ignored.
 	Raftify json.RawMessage `json:"raftify"`
 	// NodeKey is the path of the key that identifies this machine, a hex-encoded Ed25519 seed. It is optional in a
 	// single-machine cluster.
@@ -93,7 +93,7 @@ func (c *config) complete(dir string) error {
 	var errs []error
 	add := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	var err error
-	if c.raftify, err = driver.ParseConfig(c.Raftify, dir); err != nil {
+	if c.raftify, err = driver.ParseNodeKeyConfig(c.Raftify); err != nil {
 		add("raftify: %w", err)
 	} else if len(c.raftify.Peers) > 1 || c.NodeKey != "" {
 		errs = append(errs, c.loadNodeKeys(dir))

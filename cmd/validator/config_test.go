@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -18,6 +19,9 @@ import (
 
 //go:embed OPERATING.md
 var guide string
+
+//go:embed baton-validator.service
+var serviceUnit string
 
 func write(t *testing.T, path, text string) {
 	t.Helper()
@@ -66,7 +70,16 @@ func TestInit(t *testing.T) {
 	if a.nodeKey.Equal(c.nodeKey) || !a.peerKey("c").Equal(c.nodeKey.Public()) || c.raftify.BindAddr != "10.0.0.3" {
 		t.Errorf("the machine configs are inconsistent: %+v and %+v", a, c)
 	}
-	for _, name := range []string{gossipKeyFile, nodeKeyFile, validatorKeyFile} {
+	// systemd refuses to start the service if one of its credentials is missing.
+	var credentials []string
+	for _, m := range regexp.MustCompile(`(?m)^LoadCredential=(.*):`).FindAllStringSubmatch(serviceUnit, -1) {
+		credentials = append(credentials, "machines/b/"+m[1])
+	}
+	slices.Sort(credentials)
+	if written, _ := filepath.Glob("machines/b/*"); !slices.Equal(written, credentials) {
+		t.Errorf("init wrote %v, but the systemd unit loads %v", written, credentials)
+	}
+	for _, name := range []string{nodeKeyFile, validatorKeyFile} {
 		if info, err := os.Stat("machines/b/" + name); err != nil || info.Mode() != 0o600 {
 			t.Errorf("%s: %v, %v", name, info, err)
 		}

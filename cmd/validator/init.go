@@ -21,7 +21,6 @@ import (
 // Names of the files in a machine's config directory. baton-validator.service refers to the same names.
 const (
 	configFile       = "config.json"
-	gossipKeyFile    = "gossip.key"
 	nodeKeyFile      = "node.key"
 	validatorKeyFile = "priv_validator_key.json"
 )
@@ -142,7 +141,6 @@ func (s *setup) files() ([]map[string][]byte, error) {
 		NodeKey: nodeKeyFile, PeerKeys: map[string]string{}, DataDir: "/var/lib/baton-validator",
 		Metrics: "127.0.0.1:9464",
 	}
-	gossipKey := randomKey()
 	var peers []core.Peer
 	var machines []map[string][]byte
 	for i, host := range s.hosts {
@@ -153,9 +151,7 @@ func (s *setup) files() ([]map[string][]byte, error) {
 		peers = append(peers, core.Peer{ID: core.NodeID(machineID(i)), Addr: netip.AddrPortFrom(ip, s.port).String()})
 		seed := randomKey()
 		c.PeerKeys[machineID(i)] = publicKeyOf(seed)
-		machines = append(machines, map[string][]byte{
-			gossipKeyFile: keyText(gossipKey), nodeKeyFile: keyText(seed), validatorKeyFile: validatorKey,
-		})
+		machines = append(machines, map[string][]byte{nodeKeyFile: keyText(seed), validatorKeyFile: validatorKey})
 	}
 	nodes, err := s.nodesOfMachines()
 	if err != nil {
@@ -166,7 +162,7 @@ func (s *setup) files() ([]map[string][]byte, error) {
 			{ID: s.chainID, Node: nodes[i][0], Sentries: nodes[i][1:], RPC: s.rpc, Key: validatorKeyFile},
 		}
 		election := map[string]any{
-			"id": machineID(i), "encrypt": "file:" + gossipKeyFile, "bind_addr": s.hosts[i], "bind_port": s.port,
+			"id": machineID(i), "bind_addr": s.hosts[i], "bind_port": s.port,
 			"performance": performanceFor(s.roundTrip),
 		}
 		setPeers(election, peers)

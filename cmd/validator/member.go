@@ -138,10 +138,9 @@ func (m *newMember) files(cfg *config, seed []byte, peers []core.Peer, keys map[
 	if err != nil {
 		return nil, err
 	}
-	files := map[string][]byte{nodeKeyFile: keyText(seed), gossipKeyFile: keyText(cfg.raftify.Encrypt)}
+	files := map[string][]byte{nodeKeyFile: keyText(seed)}
 	next.NodeKey = nodeKeyFile
 	election["id"] = m.peer.ID
-	election["encrypt"] = "file:" + gossipKeyFile
 	_, bound := election["bind_addr"]
 	for _, own := range []string{"bind_addr", "bind_port", "advertise_addr"} {
 		delete(election, own)
@@ -202,6 +201,7 @@ func editConfig(cfg *config, peers []core.Peer, keys map[string]string) (next co
 	if err := errors.Join(json.Unmarshal(cfg.text, &next), json.Unmarshal(cfg.Raftify, &election)); err != nil {
 		return next, nil, err
 	}
+	delete(election, "encrypt") // it is ignored, so do not copy a pasted key to other machines
 	next.PeerKeys = keys
 	setPeers(election, peers)
 	return next, election, nil

@@ -177,8 +177,6 @@ type Settings struct {
 	KickAfterMs       int64      `json:"kick_after_ms"`
 	// AppSection is true if the node's config contains an app section.
 	AppSection bool `json:"app_section,omitempty"`
-	// GossipKeys lists the fingerprints of the node's gossip keys. The first key is used for encryption.
-	GossipKeys []string `json:"gossip_keys"`
 	// Tokens is a fingerprint of the bearer tokens that the node has loaded, or empty if it does not require tokens.
 	Tokens string `json:"tokens,omitempty"`
 	// Peers maps the id of each node that may connect to its public key in hex.

@@ -169,7 +169,7 @@ func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 		cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = core.NodeID(p.ID), addrs[i].gossip.Addr().String(),
 			int(addrs[i].gossip.Port())
 		cfg.Raftify.Peers = gossip
-		cfg.Raftify.MaxNodes, cfg.Raftify.Expect, cfg.Raftify.Encrypt = len(peers), len(peers), make([]byte, 32)
+		cfg.Raftify.MaxNodes, cfg.Raftify.Expect = len(peers), len(peers)
 		cfg.API.Listen = addrs[i].api.String()
 		if c.net != nil {
 			cfg.Machine = c.Machine(addrs[i].api.Addr().String())

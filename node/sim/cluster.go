@@ -153,7 +153,7 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 		cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key, cfg.Peer.Peers = m.id, peers[i].Addr, newKey(o.Seed, 3, i), peers
 		cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = core.NodeID(m.id), m.addr.String(), 7000
 		cfg.Raftify.Peers = gossip
-		cfg.Raftify.MaxNodes, cfg.Raftify.Expect, cfg.Raftify.Encrypt = o.Plan.Nodes, o.Plan.Nodes, make([]byte, 32)
+		cfg.Raftify.MaxNodes, cfg.Raftify.Expect = o.Plan.Nodes, o.Plan.Nodes
 		cfg.API.Listen, cfg.API.Page, cfg.Sync.Listen = m.apiAddr(), false, m.readersAddr()
 		smallLimits(&cfg.Sections)
 		if o.Plan.Retention > 0 {

@@ -14,8 +14,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// ErrNoKey is returned by Validate when there is more than one peer but no encryption key. Without a key, anyone who
-// can reach the port could depose the leader.
+// ErrNoKey is returned by New and Config.Complete when there is more than one peer, but neither a gossip key nor a node
+// key. Without a key, anyone who can reach the port could depose the leader.
 var ErrNoKey = errors.New("a cluster of more than one node requires an encryption key")
 
 // ErrOtherCluster is returned by New when the members stored in the data directory do not match the configured peers.
@@ -51,7 +51,7 @@ type Config struct {
 	MaxNodes int // learners are promoted automatically until there are this many voters
 	Expect   int // number of members that bootstrap the cluster; must be more than half of Peers
 	// Encrypt is the gossip key, which must be 16, 24 or 32 bytes long (AES-128, -192 or -256). It may be empty if
-	// there is only one peer.
+	// there is only one peer. It is not used if Options.NodeKey is set.
 	Encrypt []byte
 	// EncryptAlso lists additional keys that are accepted from other nodes during a key rotation. See Node.InstallKey.
 	EncryptAlso [][]byte
@@ -84,7 +84,7 @@ func (c *Config) Timings() core.Timing {
 }
 
 // Validate checks the configuration and returns all problems as one joined error. It does not access files or the
-// network.
+// network. It accepts an empty Encrypt, because the node may have a node key instead.
 func (c *Config) Validate() error {
 	var errs []error
 	add := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -115,13 +115,7 @@ func (c *Config) Validate() error {
 		add("expect is %d: must be a majority of the %d peers and no more than all of them, so that only one "+
 			"cluster can form: set it to %d", c.Expect, n, n)
 	}
-	switch {
-	case len(c.Encrypt) == 0:
-		if c.manyPeers() {
-			add("encrypt is empty with %d peers: %w: generate one with `openssl rand -hex 32` and use it on all nodes",
-				n, ErrNoKey)
-		}
-	case !keySize(len(c.Encrypt)):
+	if len(c.Encrypt) > 0 && !keySize(len(c.Encrypt)) {
 		add("encrypt has %d bytes: must be 16, 24 or 32", len(c.Encrypt))
 	}
 	for i, k := range c.EncryptAlso {
@@ -145,10 +139,26 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
+// requireGossipKey returns ErrNoKey if a node without a node key would be unable to authenticate its peers.
+func (c *Config) requireGossipKey() error {
+	if len(c.Encrypt) > 0 || !c.manyPeers() {
+		return nil
+	}
+	return fmt.Errorf("encrypt is empty with %d peers: %w: generate one with `openssl rand -hex 32` and use it on "+
+		"all nodes", len(c.Peers), ErrNoKey)
+}
+
 // Complete fills in defaults for unset fields, sets ListedOnly, and calls Validate. By default, the node listens on
 // the port in its own address (or 7946), and on all interfaces unless that address is a loopback address. All peers
 // take part in the bootstrap and become voters. DemoteAfter is left unchanged.
+//
+// Complete is for nodes without a node key, so it also requires Encrypt if there is more than one peer.
 func (c *Config) Complete() error {
+	c.setDefaults()
+	return errors.Join(c.Validate(), c.requireGossipKey())
+}
+
+func (c *Config) setDefaults() {
 	c.ListedOnly = true
 	host, port, _ := net.SplitHostPort(c.addr()) // Validate reports an invalid address
 	ownPort, _ := strconv.Atoi(port)
@@ -162,7 +172,6 @@ func (c *Config) Complete() error {
 	if c.manyPeers() {
 		c.MaxNodes = cmp.Or(c.MaxNodes, len(c.Peers))
 	}
-	return c.Validate()
 }
 
 // defaultBindAddr returns the address to listen on for a node whose advertised host is host.
@@ -240,10 +249,6 @@ func (c *Config) validatePeers() []error {
 
 // manyPeers reports whether Peers lists more than one node.
 func (c *Config) manyPeers() bool { return len(c.Peers) > 1 }
-
-// needsGossip reports whether the node must open its gossip port. A single node opens the port if it has a key, so
-// that other nodes can join later.
-func (c *Config) needsGossip() bool { return c.manyPeers() || len(c.Encrypt) > 0 }
 
 // bindAddrPort returns the bind address with its port.
 func (c *Config) bindAddrPort() string { return net.JoinHostPort(c.BindAddr, strconv.Itoa(c.BindPort)) }

@@ -62,7 +62,7 @@ func TestValidate(t *testing.T) {
 	}
 	bad := threePeers()
 	bad.BindPort, bad.Performance, bad.Encrypt = -1, -1, nil
-	err := bad.Validate()
+	_, err := New(Options{Config: bad})
 	if !errors.Is(err, ErrNoKey) {
 		t.Errorf("no key with three peers: %v", err)
 	}

@@ -19,8 +19,8 @@ import (
 //	8, 8      boot number and session, big-endian
 //	64        Ed25519 signature over all preceding bytes, made with the node's own key
 //
-// The node's supervisor has no gossip key, so it sends the notice to the gossip port as a single unencrypted UDP
-// packet. No other packet starts with this prefix.
+// The node's supervisor holds no keys, so it sends the notice to the gossip port as a single unencrypted UDP packet.
+// No other packet starts with this prefix.
 const (
 	noticePrefix   = "baton/death/v1\n"
 	noticeFixed    = len(noticePrefix) + 1 + len(core.Inc{}) + 8 + 8 + ed25519.SignatureSize

@@ -123,7 +123,7 @@ func exitNoticesAreVerified(t *testing.T) {
 	}
 }
 
-// sendNotice sends a packet to a node's gossip port without using the gossip key, as a supervisor does.
+// sendNotice sends a packet to a node's gossip port without encrypting it, as a supervisor does.
 func (g *gossipCluster) sendNotice(to core.NodeID, b []byte) {
 	g.t.Helper()
 	for i, id := range g.ids {

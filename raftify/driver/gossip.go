@@ -41,8 +41,8 @@ type gossip struct {
 	count        *counters
 	log          *slog.Logger
 	list         *memberlist.Memberlist
-	ring         *memberlist.Keyring
-	ringMu       sync.Mutex // serializes changes to ring
+	ring         *memberlist.Keyring // the gossip keys; nil with node keys
+	ringMu       sync.Mutex          // serializes changes to ring
 	sessions     *peerSessions
 	sockets      *gossipTransport
 	names        *resolver
@@ -164,19 +164,16 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 			g.log.Warn("failed to resolve this node's own address", "error", err, "addr", cfg.addr())
 		}
 	}
-	if g.ring, err = memberlist.NewKeyring(cfg.EncryptAlso, cfg.Encrypt); err != nil {
-		return nil, fmt.Errorf("encrypt: %w", err)
+	if keys.own == nil {
+		if g.ring, err = memberlist.NewKeyring(cfg.EncryptAlso, cfg.Encrypt); err != nil {
+			return nil, fmt.Errorf("encrypt: %w", err)
+		}
 	}
 	who, err := newAuthority(cfg.ID, g.ring, keys.own, keys.peer)
 	if err != nil {
 		return nil, err
 	}
 	g.sessions = newPeerSessions(who)
-	if who.hasNodeKey() {
-		// With node keys, memberlist adds its own layer of encryption with the gossip key. Without node keys, our
-		// outer layer already uses that key.
-		mc.Keyring = g.ring
-	}
 	mc.EnableCompression = false
 	mc.UDPBufferSize = maxPacketBytes
 	mc.Logger = newGossipLog(g.log)
@@ -194,7 +191,7 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 	if err := g.listen(network, netip.AddrPortFrom(bind.Unmap(), uint16(cfg.BindPort)), mc.Logger); err != nil {
 		return nil, err
 	}
-	mc.Transport = g.sockets
+	mc.Transport = g.sockets // it encrypts all traffic, so memberlist needs no keyring
 	return mc, nil
 }
 

@@ -2,6 +2,7 @@ package driver
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -347,4 +348,53 @@ func TestGossipPortInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "start on the free port", func() bool { return n.Start() == nil })
+}
+
+// A single node opens its gossip port only if other nodes could join it.
+func TestSingleNodeOpensGossipPort(t *testing.T) {
+	for name, tc := range map[string]struct{ gossipKey, nodeKey, listed, want bool }{
+		"no key":                 {listed: true},
+		"gossip key":             {gossipKey: true, want: true},
+		"node key":               {nodeKey: true, listed: true, want: true},
+		"node key, no peer list": {nodeKey: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g := newGossipCluster(t)
+			cfg := g.config("a")
+			cfg.Peers, cfg.Expect = cfg.Peers[:1], 1
+			if !tc.listed {
+				cfg.Peers = nil
+			}
+			if !tc.gossipKey {
+				cfg.Encrypt = nil
+			}
+			n := g.startWith("a", cfg, func(o *Options) {
+				if tc.nodeKey {
+					o.NodeKey, o.PeerKey = testKey("a"), testPeerKey
+				}
+			})
+			if _, open := n.transport.(*gossip); open != tc.want {
+				t.Errorf("port is open: %v, want %v", open, tc.want)
+			}
+			if err := n.InstallKey(make([]byte, 16)); errors.Is(err, ErrNoKeyring) == tc.gossipKey {
+				t.Errorf("install a gossip key: %v", err)
+			}
+		})
+	}
+}
+
+// memberlist does not know that its traffic is encrypted. Its warning about that must not alarm operators.
+func TestNoEncryptionWarningOnPublicAddress(t *testing.T) {
+	g := newGossipCluster(t)
+	cfg := g.config("a")
+	cfg.Peers, cfg.AdvertiseAddr = nil, "1.2.3.4" // a node without peers sends nothing
+	var out bytes.Buffer
+	transport, err := openGossip(&cfg, nodeKeys{testKey("a"), testPeerKey}, nil, func(core.Message) {}, &counters{},
+		slog.New(slog.NewTextHandler(&out, nil)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := transport.Close(); err != nil || out.Len() > 0 {
+		t.Errorf("close: %v, log: %s", err, &out)
+	}
 }

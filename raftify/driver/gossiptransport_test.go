@@ -189,6 +189,9 @@ func TestNodeKeysProtectAllGossip(t *testing.T) {
 	start := func(id core.NodeID) {
 		g.startWith(id, g.config(id), func(o *Options) {
 			o.NodeKey, o.PeerKey, o.Net = testKey(id), testPeerKey, tap
+			if id != "a" { // node a has a gossip key, and must ignore it
+				o.Config.Encrypt = nil
+			}
 		})
 		g.rejectsMemberlist(id)
 	}

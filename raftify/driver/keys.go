@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// ErrNoKeyring is returned when the node has no gossip key.
+// ErrNoKeyring is returned when the node has no gossip key, or uses a node key instead.
 var ErrNoKeyring = errors.New("the node has no gossip key")
 
 // InstallKey adds a gossip key to a running node. The node accepts messages encrypted with any of its keys, but

@@ -46,6 +46,10 @@ type gossipLog struct {
 // because Node.Members reports the same information more usefully.
 var aboutSilence = []string{"Failed fallback", "Push/Pull with", "UDP probes failed", "Refuting a", "Failed to send"}
 
+// notEncrypted is the warning that memberlist logs on a public address if it has no keyring. We drop it, because
+// gossipTransport encrypts all of memberlist's traffic.
+const notEncrypted = "Binding to public address without encryption"
+
 func newGossipLog(l *slog.Logger) *log.Logger {
 	return log.New(&gossipLog{log: l, limit: newLimiter(10 * time.Second)}, "", 0)
 }
@@ -53,6 +57,9 @@ func newGossipLog(l *slog.Logger) *log.Logger {
 // Write implements io.Writer. Each call must pass exactly one log line.
 func (g *gossipLog) Write(line []byte) (int, error) {
 	text := strings.TrimSpace(string(line))
+	if strings.Contains(text, notEncrypted) {
+		return len(line), nil
+	}
 	level := slog.LevelInfo
 	if tag, rest, ok := strings.Cut(text, "] "); ok && strings.HasPrefix(tag, "[") {
 		text = rest

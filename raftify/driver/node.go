@@ -54,8 +54,8 @@ type Options struct {
 	// Close. If Fatal is nil, the node simply stops.
 	Fatal func(error)
 	// NodeKey is this node's private key. It authenticates the sender and receiver of every message (R3), so that
-	// neither another node nor a holder of the gossip key can impersonate this node. It also signs the node's
-	// statements (high-water marks). Either all nodes in a cluster have a NodeKey, or none do.
+	// no other node can impersonate this node, and no gossip key is needed. It also signs the node's statements
+	// (high-water marks). Either all nodes in a cluster have a NodeKey, or none do.
 	//
 	// If NodeKey is nil, messages are authenticated with the gossip key, and anyone who holds that key can impersonate
 	// any node. They can even forge the evidence that makes a node abandon its directory as a stale copy.
@@ -144,7 +144,11 @@ type Node struct {
 // with Post.
 func New(opt Options) (*Node, error) {
 	cfg := opt.Config
-	if err := cfg.Validate(); err != nil {
+	err := cfg.Validate()
+	if opt.NodeKey == nil {
+		err = errors.Join(err, cfg.requireGossipKey())
+	}
+	if err != nil {
 		return nil, fmt.Errorf("config: %w", err)
 	}
 	if opt.Store == nil {
@@ -238,7 +242,7 @@ func (n *Node) open() (Transport, error) {
 			return nil, fmt.Errorf("open transport: %w", err)
 		}
 		return t, nil
-	case n.cfg.needsGossip():
+	case n.needsGossip():
 		t, err := openGossip(&n.cfg, nodeKeys{n.opt.NodeKey, n.opt.PeerKey}, n.opt.Net, n.deliver, &n.counters, n.log)
 		if err != nil {
 			return nil, fmt.Errorf("open gossip on %s: %w", n.cfg.bindAddrPort(), err)
@@ -246,6 +250,15 @@ func (n *Node) open() (Transport, error) {
 		return t, nil
 	}
 	return noTransport{}, nil
+}
+
+// needsGossip reports whether the node must open its gossip port. Even a single node opens the port, so that other
+// nodes can join later, if it has a gossip key, or a node key and an entry in Config.Peers.
+func (n *Node) needsGossip() bool {
+	if n.opt.NodeKey != nil {
+		return len(n.cfg.Peers) > 0
+	}
+	return len(n.cfg.Encrypt) > 0
 }
 
 // noTransport is the Transport for a single-node cluster. It discards all messages.

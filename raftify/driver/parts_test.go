@@ -132,7 +132,7 @@ func TestGossipLog(t *testing.T) {
 	l.Print("[ERR] memberlist: Failed fallback TCP ping: timeout")
 	l.Print("[WARN] memberlist: look here")
 	for range 5 {
-		l.Print("[ERR] memberlist: Decrypt packet failed: No installed keys could decrypt the message")
+		l.Print("[ERR] memberlist: Failed to decode ping request: EOF")
 	}
 	got := strings.Split(strings.TrimSpace(out.String()), "\n")
 	if len(got) != 2 || !strings.Contains(got[0], `"level":"WARN"`) || !strings.Contains(got[0], `"look here"`) ||

@@ -92,7 +92,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 		Use: "backup", Short: "Back up the state and new blocks", Args: cobra.NoArgs,
 		Long: "backup saves the new blocks and a full state snapshot of a running processor to backup.to, which\n" +
 			"is a directory or s3://BUCKET/PATH. The snapshot includes the genesis file, the config, the member\n" +
-			"list and the keys that all processors share, but not the node key or the gossip key. Everything is\n" +
+			"list and the keys that all processors share, but not the node key. Everything is\n" +
 			"encrypted for backup.recipient. The cluster must have a leader.\n\n" +
 			"The store keeps the 12 states with the greatest heights, plus one per hour for the last 24 hours\n" +
 			"and one per day for the last backup.keep days. Blocks are never deleted, and neither is anything\n" +

@@ -113,34 +113,14 @@ func printPublic(cmd *cobra.Command, key client.PrivateKey, file string, asJSON 
 	return output.Result(cmd, asJSON, p, "%s\n", p.PublicKey)
 }
 
-func newKeyGossipCmd() *cobra.Command {
-	var out string
-	cmd := &cobra.Command{
-		Use: "gossip [--out FILE]", Short: "Generate a gossip key", Args: cobra.NoArgs,
-		Long: "gossip generates a 32-byte gossip key and prints it or, with --out, writes it to a new file with\n" +
-			"mode 0600. MAINTENANCE.md describes how to change the gossip key of a running cluster.",
-		Example: "  baton key gossip --out gossip.key",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			text := config.NewGossipKey()
-			if out == "" {
-				return output.Text(cmd, "%s", text)
-			}
-			return createSecret(out, []byte(text))
-		},
-	}
-	cmd.Flags().StringVar(&out, "out", "", "file to write")
-	return cmd
-}
-
 func newKeyEncryptCmd(p *Program) *cobra.Command {
 	var f secretFlags
 	cmd := &cobra.Command{
-		Use: "encrypt --key FILE [--out FILE]", Short: "Encrypt a key file or a gossip key with a passphrase",
+		Use: "encrypt --key FILE [--out FILE]", Short: "Encrypt a key file with a passphrase",
 		Args: cobra.NoArgs,
-		Long: "encrypt converts a key file or a gossip key into a passphrase-protected age file (scrypt). Nodes\n" +
-			"read the passphrase from the source that keys.passphrase in config.json specifies. The unencrypted\n" +
-			"file may survive on disks and in backups, so encrypt keys before you use them, or generate new\n" +
-			"ones.\n\n" +
+		Long: "encrypt converts a key file into a passphrase-protected age file (scrypt). Nodes read the\n" +
+			"passphrase from the source that keys.passphrase in config.json specifies. The unencrypted file may\n" +
+			"survive on disks and in backups, so encrypt keys before you use them, or generate new ones.\n\n" +
 			"With --key -, it encrypts whatever it reads from stdin, such as an archive of a key directory.",
 		Example: "  baton key encrypt --key me.json --passphrase-from file:passphrase",
 		RunE: func(cmd *cobra.Command, _ []string) error {

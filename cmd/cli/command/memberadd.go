@@ -29,8 +29,8 @@ func newMemberAddCmd(p *Program) *cobra.Command {
 	cmd := c.command(p, "add --id ID (--host HOST --out DIR | --key HEX --addr HOST:PORT)",
 		"Add a node to the cluster",
 		"add writes the config directory DIR for a new machine, and invites that machine to the cluster.\n"+
-			"DIR contains a new node key and copies of this node's config, the genesis file, the processor key\n"+
-			"and the gossip key. Copy DIR to /etc/baton on HOST, start the node there, and delete DIR here. The\n"+
+			"DIR contains a new node key and copies of this node's config, the genesis file and the\n"+
+			"processor key. Copy DIR to /etc/baton on HOST, start the node there, and delete DIR here. The\n"+
 			"node joins as a learner, and becomes a voter once it has caught up. It may reuse the id and\n"+
 			"address of a removed node. To add several machines, pass lists to --id, --host and --out.\n\n"+
 			"It is safe to repeat the command. If the node is already a member at HOST, or DIR still contains\n"+

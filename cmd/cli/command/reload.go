@@ -16,9 +16,9 @@ func newReloadCmd(p *Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "reload", Short: "Make a running node reload its config", Args: cobra.NoArgs,
 		Long: "reload applies the settings that can change while the node is running, which `man 5 baton-config`\n" +
-			"marks. It also rereads the token file, the gossip keys and the API's TLS certificate. It prints\n" +
-			"the settings that changed, and those that require a restart. If the config is invalid or a new\n" +
-			"certificate has expired, nothing changes.\n\n" +
+			"marks. It also rereads the token file and the API's TLS certificate. It prints the settings that\n" +
+			"changed, and those that require a restart. If the config is invalid or a new certificate has\n" +
+			"expired, nothing changes.\n\n" +
 			"SIGHUP and `systemctl reload` do the same, but only write the result to the log.",
 		Example: "  baton reload",
 		RunE: func(cmd *cobra.Command, _ []string) error {

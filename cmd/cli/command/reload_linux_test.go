@@ -158,15 +158,14 @@ func TestReload(t *testing.T) {
 	}
 }
 
-// A node accepts new peer addresses and gossip keys even without a majority, because it may need them to reach the
-// others. Changing the list of peers requires a restart.
-func TestReloadPeersAndKeys(t *testing.T) {
+// A node accepts new peer addresses even without a majority, because it may need them to reach the others.
+// Changing the list of peers requires a restart.
+func TestReloadPeers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	host := ownHost()
 	_, conf := cluster(t, "--nodes", "3", "--hosts", host+","+ownHost()+","+ownHost())
-	key := filepath.Join(filepath.Dir(conf), "keys", "gossip.key")
 	node := start(t, conf)
 	awaitStatus(t, at(host), "it serves", func(api.Status) bool { return true })
 	edit(t, conf, func(file map[string]any) {
@@ -178,23 +177,6 @@ func TestReloadPeersAndKeys(t *testing.T) {
 		section(file, "peer")["peers"].([]any)[1].(map[string]any)["public_key"] = strings.Repeat("ab", 32)
 	})
 	clitest.MustHave(t, good(t, "reload", "--config", conf), "nothing changed; needs a restart: peer.peers\n")
-
-	old, err := os.ReadFile(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	next := good(t, "key", "gossip")
-	for _, ring := range []string{string(old) + next, next + string(old), next} {
-		if err := os.WriteFile(key, []byte(ring), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		clitest.MustHave(t, good(t, "reload", "--config", conf), "changed: raftify.encrypt;")
-		clitest.MustHave(t, good(t, "reload", "--config", conf), "nothing changed;")
-	}
-	if err := os.WriteFile(key, []byte(next+next), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	clitest.MustHave(t, refused(t, "reload", "--config", conf), "gossip.key", "twice")
 	if code, log := node.wait(t); code != 0 {
 		t.Errorf("status %d, log:\n%s", code, log)
 	}
@@ -215,10 +197,8 @@ func TestReloadAppliesAllReloadableKeys(t *testing.T) {
 	writeCertificate(t, dir, "new")
 	_, recipient := config.NewBackupKey([32]byte{})
 	token := good(t, "token", "issue", "--name", "a", "--scopes", "read", "--out", filepath.Join(dir, "a"))
-	for name, text := range map[string]string{"tokens": token, "keys/gossip.key": good(t, "key", "gossip")} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+	if err := os.WriteFile(filepath.Join(dir, "tokens"), []byte(token), 0o600); err != nil {
+		t.Fatal(err)
 	}
 	good(t, "config", "set", "--config", conf, "--force",
 		"api.auth", "tokens", "api.rate_burst", "9", "api.rate_limit", "8", "api.tls_cert", "new.crt",
@@ -297,19 +277,19 @@ func TestEncryptedKeys(t *testing.T) {
 	}
 	from := "file:" + phrase
 	keys := filepath.Join(dir, "node1", "keys")
-	gossip, plain := filepath.Join(keys, "gossip.key"), filepath.Join(dir, "plain")
-	before, err := os.ReadFile(gossip)
+	nodeKey, plain := filepath.Join(keys, "node.json"), filepath.Join(dir, "plain")
+	before, err := os.ReadFile(nodeKey)
 	if err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, good(t, "key", "encrypt", "--key", gossip, "--passphrase-from", from), "is encrypted")
-	after, err := os.ReadFile(gossip)
+	clitest.MustHave(t, good(t, "key", "encrypt", "--key", nodeKey, "--passphrase-from", from), "is encrypted")
+	after, err := os.ReadFile(nodeKey)
 	if err != nil || strings.Contains(string(after), strings.TrimSpace(string(before))) ||
 		!strings.HasPrefix(string(after), "-----BEGIN AGE") {
 		t.Fatalf("%v, %s", err, after)
 	}
-	clitest.MustHave(t, refused(t, "key", "encrypt", "--key", gossip, "--passphrase-from", from), "already encrypted")
-	good(t, "key", "decrypt", "--key", gossip, "--out", plain, "--passphrase-from", from)
+	clitest.MustHave(t, refused(t, "key", "encrypt", "--key", nodeKey, "--passphrase-from", from), "already encrypted")
+	good(t, "key", "decrypt", "--key", nodeKey, "--out", plain, "--passphrase-from", from)
 	if back, err := os.ReadFile(plain); err != nil || string(back) != string(before) {
 		t.Errorf("%v, came back as %q", err, back)
 	}
@@ -328,11 +308,11 @@ func TestEncryptedKeys(t *testing.T) {
 	if back := good(t, "key", "decrypt", "--key", sealed, "--out", "-", "--passphrase-from", from); back != archive {
 		t.Errorf("%d bytes came back of %d", len(back), len(archive))
 	}
-	if err := os.Rename(plain, gossip); err != nil {
+	if err := os.Rename(plain, nodeKey); err != nil {
 		t.Fatal(err)
 	}
 	// Files written directly by age are accepted too. The test uses such files because they are cheap to decrypt.
-	for _, name := range []string{"node.json", "processor.json", "gossip.key"} {
+	for _, name := range []string{"node.json", "processor.json"} {
 		seal(t, filepath.Join(keys, name), "a long passphrase")
 	}
 	clitest.MustHave(t, refused(t, "run", "--config", conf), "node.json", "keys.passphrase")

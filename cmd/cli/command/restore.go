@@ -56,9 +56,9 @@ func newRestoreCmd(p *Program) *cobra.Command {
 		Use: "restore --from STORE --key FILE --hosts a,b,c --out DIR", Args: cobra.NoArgs,
 		Short: "Restore from a backup after losing all machines",
 		Long: "restore verifies a state saved by `baton backup`, without executing any blocks. It writes a config\n" +
-			"directory DIR/nodeI for each host, with new node keys and a new gossip key, and writes the state\n" +
-			"to DIR/restored. To form a cluster from these files, run `baton recover start --restored` on one\n" +
-			"machine, as BACKUP.md describes. Then restore the old blocks with `baton backup blocks`.\n\n" +
+			"directory DIR/nodeI for each host, with new node keys, and writes the state to DIR/restored. To\n" +
+			"form a cluster from these files, run `baton recover start --restored` on one machine, as BACKUP.md\n" +
+			"describes. Then restore the old blocks with `baton backup blocks`.\n\n" +
 			"restore and recover start both refuse while an old node responds. They cannot see machines behind\n" +
 			"a network partition, so switch those off first. Everything that happened after the backup is lost.\n\n" +
 			storeHelp,

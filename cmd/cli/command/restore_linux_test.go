@@ -74,12 +74,12 @@ func TestRestoredFilesHaveSecretsAndBeginNoChain(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	old := newSite(t, 1)
-	gossip, phrase := strings.TrimSpace(config.NewGossipKey()), old.file(0, "phrase")
+	phrase := old.file(0, "phrase")
 	old.must(errors.Join(os.WriteFile(phrase, []byte("open sesame"), 0o600),
 		os.WriteFile(old.file(0, "s3"), []byte("the store's secret"), 0o600)))
 	app := good(t, "key", "new", "--out", old.file(0, "app"), "--encrypt", "--passphrase-from", "file:"+phrase)
 	good(t, "key", "encrypt", "--key", old.file(0, "keys/processor.json"), "--passphrase-from", "file:"+phrase)
-	old.set(0, "raftify.encrypt", gossip, "object_store.access_key", "me", "object_store.secret_key", "file:s3",
+	old.set(0, "object_store.access_key", "me", "object_store.secret_key", "file:s3",
 		"keys.passphrase", "file:phrase", "keys.app", "app")
 	old.start()
 	old.pay()
@@ -92,8 +92,8 @@ func TestRestoredFilesHaveSecretsAndBeginNoChain(t *testing.T) {
 	if bytes.Contains(bundle.Config, []byte("password")) {
 		t.Error("a secret of the environment is in the config")
 	}
-	if bytes.Contains(bundle.Config, []byte(gossip)) || len(bundle.Files) != 2 {
-		t.Errorf("the state has the gossip key, or not two further files: %d", len(bundle.Files))
+	if len(bundle.Files) != 2 {
+		t.Errorf("the state contains %d additional files, want 2", len(bundle.Files))
 	}
 	p := old.program
 	before, err := p.Open(old.file(0, "config.json"))
@@ -104,8 +104,8 @@ func TestRestoredFilesHaveSecretsAndBeginNoChain(t *testing.T) {
 	clitest.MustHave(t, refused(t, restore...), "choose a new directory")
 	after, err := p.Open(next.file(0, "config.json"))
 	old.must(err)
-	if after.NodeKey.Equal(before.NodeKey) || bytes.Equal(after.GossipKeys[0], before.GossipKeys[0]) {
-		t.Error("the node key or the gossip key is the old one")
+	if after.NodeKey.Equal(before.NodeKey) {
+		t.Error("the node key is the old one")
 	}
 	store, err := config.ObjectStoreOptions(after.Config, os.Getenv)
 	old.must(err)

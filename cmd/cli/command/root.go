@@ -87,7 +87,7 @@ func newRoot(p *Program) *cobra.Command {
 	root.AddCommand(docs)
 	addTo(root, GroupGettingStarted, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p), newAccountCmd(p),
 		newVersionCmd(p),
-		flagset.Group("key", "Generate, encrypt and rotate keys", newKeyNewCmd(p), newKeyShowCmd(p), newKeyGossipCmd(),
+		flagset.Group("key", "Generate, encrypt and rotate keys", newKeyNewCmd(p), newKeyShowCmd(p),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p),
 			newKeyBackupCmd(p)),
 	)

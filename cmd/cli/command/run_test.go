@@ -223,7 +223,6 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 	}
 	r := cfg.Raftify
 	if r.ID != "node2" || r.BindAddr != "10.0.0.2" || r.BindPort != 7000 || r.Expect != 3 || r.MaxNodes != 3 ||
-		len(r.Encrypt) != 32 ||
 		r.Peers[2].ID != "node3" || r.Peers[2].Addr != "10.0.0.3:7000" ||
 		r.Timings().Heartbeat != 10*time.Millisecond ||
 		r.DemoteAfter != 10*time.Minute {

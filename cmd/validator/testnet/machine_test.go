@@ -37,7 +37,7 @@ func (m *machine) configure(t *testing.T, chain, node, keyFile string, election 
 	if err := os.MkdirAll(m.dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	maps.Copy(election, map[string]any{"id": m.id, "max_nodes": 3, "expect": 3, "encrypt": strings.Repeat("5c", 32)})
+	maps.Copy(election, map[string]any{"id": m.id, "max_nodes": 3, "expect": 3})
 	seed := func(id string) []byte { return []byte(strings.Repeat(id, ed25519.SeedSize)) }
 	peerKeys := map[string]string{}
 	for _, id := range []string{"a", "b", "c"} {

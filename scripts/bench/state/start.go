@@ -133,7 +133,6 @@ func (t *testChain) nodeConfig() node.Config {
 	cfg.Raftify.Peers = []core.Peer{{ID: "node1", Addr: addr}}
 	cfg.Raftify.MaxNodes = 1
 	cfg.Raftify.Expect = 1
-	cfg.Raftify.Encrypt = make([]byte, 32)
 	cfg.API.Listen = "127.0.0.1:0"
 	return cfg
 }

@@ -56,7 +56,8 @@ secrets() {
 	done
 	# Li8AAAAA is the start of a node's files as a tar archive in base64.
 	printf '%s\n' 'PRIVATE KEY' private_key Li8AAAAA hunter2 | cat - offline.txt secrets/tokens/*.token >secrets.txt
-	ssh "10.0.0.$1" cat /etc/baton/keys/gossip.key >>secrets.txt
+	ssh "10.0.0.$1" cat /etc/baton/keys/processor.json |
+		python3 -c 'import json, sys; print(json.load(sys.stdin)["private_key"])' >>secrets.txt
 	grep -q 'SSH: EXEC' all.log
 	! grep -oFf secrets.txt all.log
 }

@@ -36,7 +36,7 @@ func (n *Node) compareWithCluster(ctx context.Context, files *config.Node, genes
 		out.Differences = append(out.Differences, "not compared with the cluster: "+admin.OneLine(err))
 	}
 	cfg := withStoredPeers(files)
-	own := cfg.Settings(files.GossipKeys)
+	own := cfg.Settings()
 	own.Genesis = genesis
 	by := map[string][]string{} // maps each difference to the nodes that have it
 	fatal := map[string]bool{}
@@ -87,10 +87,6 @@ func differences(self string, own, other *api.Settings, fatal map[string]bool) (
 	add(own.Tokens != "" && other.Tokens == "", false, "the API does not require a token, but the local config does")
 	add(other.Tokens != "" && own.Tokens != other.Tokens, false, "the loaded tokens differ from those in the local "+
 		"api.auth")
-	accepts := func(a, b *api.Settings) bool {
-		return len(b.GossipKeys) == 0 || slices.Contains(a.GossipKeys, b.GossipKeys[0])
-	}
-	add(!accepts(own, other) || !accepts(other, own), false, "the gossip key is different")
 	for id, key := range other.Peers {
 		mine, known := own.Peers[id]
 		add(!known, false, "%s is a member, but is missing from the local peer.peers", id)

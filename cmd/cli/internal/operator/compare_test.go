@@ -7,11 +7,11 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// A mismatch in this node's own key is fatal. Differences in the member list, in the keys of other members and in the
-// gossip keys are only warnings.
+// A mismatch in this node's own key is fatal. Differences in the member list and in the keys of other members are
+// only warnings.
 func TestDifferences(t *testing.T) {
-	own := api.Settings{GossipKeys: []string{"g"}, Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
-	other := api.Settings{GossipKeys: []string{"h"}, Peers: map[string]string{"a": "8", "b": "9", "d": "4"}}
+	own := api.Settings{Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
+	other := api.Settings{Peers: map[string]string{"a": "8", "b": "9", "d": "4"}}
 	got := map[string]bool{}
 	differences("a", &own, &other, got)
 	want := map[string]bool{
@@ -19,7 +19,6 @@ func TestDifferences(t *testing.T) {
 		"b has the key 9, but the local peer.peers lists 2":        false,
 		"c is not a member, but is listed in the local peer.peers": false,
 		"d is a member, but is missing from the local peer.peers":  false,
-		"the gossip key is different":                              false,
 	}
 	if !maps.Equal(got, want) || len(differences("a", &own, &own, got)) > 0 {
 		t.Errorf("%v", got)

@@ -40,7 +40,7 @@ type Reloader struct {
 	file   string
 	log    Log
 	values map[string]string // effective value of each key; keys that need a restart keep their old value
-	files  config.Node       // as loaded at startup, except that GossipKeys, Tokens and TLS follow reloads
+	files  config.Node       // as loaded at startup, except that Tokens and TLS follow reloads
 
 	pending pending
 }
@@ -118,13 +118,6 @@ func (r *Reloader) applyToProcessor(n *node.Node, d *difference, next *config.No
 		} else if !errors.Is(err, node.ErrOtherPeers) {
 			return err
 		}
-	}
-	const encrypt = "raftify.encrypt"
-	if reflect.DeepEqual(next.GossipKeys, r.files.GossipKeys) {
-		delete(d.open, encrypt) // the keys are the same, even if the setting is written differently
-	} else if d.open[encrypt] = true; len(next.GossipKeys) > 0 && n.SetGossipKeys(next.GossipKeys) == nil {
-		r.files.GossipKeys = next.GossipKeys
-		d.take(encrypt)
 	}
 	if d.take("limits.chain_bytes", "limits.chain_burst") {
 		n.SetChainLimit(cfg.Limits.ChainBytes, cfg.Limits.ChainBurst)
