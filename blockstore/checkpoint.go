@@ -191,13 +191,13 @@ func (s *Store) clearPartialCheckpoint(last Checkpoint) (*backgroundWrite, error
 func (s *Store) Checkpoints() ([]Checkpoint, error) { return checkpoints(s.db, 1<<31) }
 
 // checkpoints returns at most limit checkpoints, oldest first.
-func checkpoints(db pebble.Reader, limit int) ([]Checkpoint, error) {
+func checkpoints(db database, limit int) ([]Checkpoint, error) {
 	return checkpointsFrom(db, 0, limit)
 }
 
 // checkpointsFrom is like checkpoints, but skips the sequence numbers below seq.
-func checkpointsFrom(db pebble.Reader, seq uint64, limit int) (out []Checkpoint, err error) {
-	it, err := db.NewIter(&pebble.IterOptions{
+func checkpointsFrom(db database, seq uint64, limit int) (out []Checkpoint, err error) {
+	it, err := newIter(db, &pebble.IterOptions{
 		LowerBound: seqKey(spaceCheckpoint, seq),
 		UpperBound: []byte{spaceCheckpoint + 1},
 	})
@@ -226,8 +226,8 @@ func (s *Store) OldestCheckpoint(n int) (Checkpoint, error) {
 }
 
 // countUpTo counts the keys in the range [from, to), stopping at limit.
-func countUpTo(db pebble.Reader, from, to []byte, limit uint64) (n uint64, err error) {
-	it, err := db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+func countUpTo(db database, from, to []byte, limit uint64) (n uint64, err error) {
+	it, err := newIter(db, &pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
 		return 0, fmt.Errorf("count: %w", err)
 	}

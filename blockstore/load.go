@@ -30,8 +30,8 @@ func (s *Store) load() error {
 	return nil
 }
 
-func isEmpty(db pebble.Reader) (bool, error) {
-	it, err := db.NewIter(nil)
+func isEmpty(db database) (bool, error) {
+	it, err := newIter(db, nil)
 	if err != nil {
 		return false, fmt.Errorf("scan: %w", err)
 	}
@@ -115,7 +115,7 @@ func loadSummary(db database) (*summary, error) {
 // checkTail checks that the chain ends at the stored position, and that each uncommitted block links to its parent. If
 // an uncommitted block is corrupt, checkTail moves the tip in st to just below that block and sets st.missingTail. It
 // returns the readable blocks from the commit height to the tip.
-func checkTail(db pebble.Reader, st *summary) ([]*block.Block, error) {
+func checkTail(db database, st *summary) ([]*block.Block, error) {
 	m := st.position
 	switch {
 	case !st.hasGenesis && m.tip.IsZero():
@@ -164,7 +164,7 @@ func checkTail(db pebble.Reader, st *summary) ([]*block.Block, error) {
 }
 
 // checkNoBlocks returns a corruption error if any block is stored. It is called when no chain position is recorded.
-func checkNoBlocks(db pebble.Reader) error {
+func checkNoBlocks(db database) error {
 	n, err := count(db, []byte{spaceHash}, []byte{spaceHash + 1})
 	if err == nil && n > 0 {
 		err = corrupt("check tail", 0, "%d blocks are stored without a position record", n)
@@ -173,7 +173,7 @@ func checkNoBlocks(db pebble.Reader) error {
 }
 
 // checkEnd checks that no block is stored above the tip. It ignores corrupt data in that key range.
-func checkEnd(db pebble.Reader, tip block.Height) error {
+func checkEnd(db database, tip block.Height) error {
 	n, err := count(db, heightKey(spaceHash, tip+1), []byte{spaceHash + 1})
 	if pebble.IsCorruptionError(err) {
 		return nil

@@ -29,7 +29,7 @@ type migration struct {
 	from, to []byte
 	// change writes the migrated form of one entry to b, and deletes the old entry if its key changes. Within the
 	// migrated range it must not write a key greater than key, because that entry would be migrated a second time.
-	change func(b *pebble.Batch, key, value []byte) error
+	change func(b writeBatch, key, value []byte) error
 }
 
 // knownFormats returns the directory formats that this binary supports.
@@ -81,7 +81,7 @@ func (m *migrator) step(format uint64) (err error) {
 	if cursor == nil {
 		cursor = s.from
 	}
-	it, err := m.db.NewIter(&pebble.IterOptions{LowerBound: cursor, UpperBound: s.to})
+	it, err := newIter(m.db, &pebble.IterOptions{LowerBound: cursor, UpperBound: s.to})
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ func reversed(b []byte) []byte {
 func withOldFormat(changed *atomic.Int64) formats {
 	return formats{newest: formatVersion, pieceBytes: 300, steps: map[uint64]migration{formatVersion - 1: {
 		from: []byte{spaceOldTx}, to: []byte{spaceOldTx + 1},
-		change: func(b *pebble.Batch, key, value []byte) error {
+		change: func(b writeBatch, key, value []byte) error {
 			changed.Add(1)
 			return errors.Join(b.Set(append([]byte{spaceTx}, key[1:]...), reversed(value), nil), b.Delete(key, nil))
 		},

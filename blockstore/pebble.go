@@ -67,9 +67,33 @@ func (l pebbleLogger) Errorf(format string, args ...any) {
 
 func (l pebbleLogger) Fatalf(format string, args ...any) { l.fatal(fmt.Errorf(format, args...)) }
 
-// database is the subset of Pebble's API needed for point lookups.
+// database is a [pebble.Reader]: a database, a snapshot or an indexed batch.
+//
+// The fields and methods of [Store] and [Reader] use database and writeBatch instead of Pebble's own types to keep
+// builds fast. The Go compiler instantiates every generic type that it can reach from an imported type, even through
+// unexported fields and methods. With Pebble's internals, that takes over a second for each package that uses a store.
 type database interface {
 	Get(key []byte) ([]byte, io.Closer, error)
+	Close() error
+}
+
+// writeBatch is a [*pebble.Batch].
+type writeBatch interface {
+	database
+	Set(key, value []byte, _ *pebble.WriteOptions) error
+	Delete(key []byte, _ *pebble.WriteOptions) error
+	Empty() bool
+	Len() int
+	Repr() []byte
+}
+
+// pebbleDB returns the concrete type of db, which must not be a snapshot or a batch.
+func pebbleDB(db database) *pebble.DB { return db.(*pebble.DB) }
+
+func pebbleBatch(b writeBatch) *pebble.Batch { return b.(*pebble.Batch) }
+
+func newIter(db database, o *pebble.IterOptions) (*pebble.Iterator, error) {
+	return db.(pebble.Reader).NewIter(o)
 }
 
 // readError translates a Pebble read error into one of this package's errors.

@@ -271,8 +271,8 @@ func (s *Store) DiskUsage() (DiskUsage, error) {
 	if err != nil {
 		return DiskUsage{}, fmt.Errorf("disk usage: %w", err)
 	}
-	return DiskUsage{StoreBytes: s.db.Metrics().DiskSpaceUsage(), FreeBytes: u.AvailBytes, TotalBytes: u.TotalBytes},
-		nil
+	used := pebbleDB(s.db).Metrics().DiskSpaceUsage()
+	return DiskUsage{StoreBytes: used, FreeBytes: u.AvailBytes, TotalBytes: u.TotalBytes}, nil
 }
 
 // Written counts the bytes written since Open to Pebble's WAL, to both mirrors of the journal, to table files by
@@ -281,7 +281,7 @@ type Written struct{ Log, Journal, Flushed, Compacted uint64 }
 
 // Written returns the number of bytes written since Open. The WAL count includes framing overhead.
 func (s *Store) Written() Written {
-	m := s.db.Metrics()
+	m := pebbleDB(s.db).Metrics()
 	w := Written{Log: m.WAL.BytesWritten, Journal: s.journal.written.Load()}
 	for i := range m.Levels {
 		w.Flushed += m.Levels[i].TableBytesFlushed

@@ -20,11 +20,11 @@ var _ merkle.NodeStore = (*Reader)(nil)
 // Reader provides read-only access to a data directory that no node has open. It sees the same data as [Open] would,
 // including writes that survived a crash only in the journal. It is not safe for concurrent use.
 type Reader struct {
-	options *pebble.Options
-	files   *pebble.DB
-	db      *pebble.Batch // overlays the journal's writes on the database; never committed
-	lock    *pebble.Lock
-	state   *summary
+	fs    vfs.FS
+	files database
+	db    writeBatch // overlays the journal's writes on the database; never committed
+	lock  *pebble.Lock
+	state *summary
 
 	journalDamage []error // corrupt journal records that would not prevent startup
 	unusable      error   // why Open would refuse the directory
@@ -68,7 +68,7 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{lock: lock}
+	r := &Reader{fs: fs, lock: lock}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.Close())
@@ -81,11 +81,11 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	opts.ErrorIfNotExists = true
 	opts.Lock = lock
 	opts.EnsureDefaults()
-	r.options = opts
-	if r.files, err = openPebble(dir, opts); err != nil {
+	files, err := openPebble(dir, opts)
+	if err != nil {
 		return nil, err
 	}
-	r.db = r.files.NewIndexedBatch()
+	r.files, r.db = files, files.NewIndexedBatch()
 	if err := checkFormat(r.db, knownFormats()); err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (r *Reader) replay(found *journalScan) error {
 	if err != nil {
 		return err
 	}
-	if err := plan.apply(r.db); err != nil {
+	if err := plan.apply(pebbleBatch(r.db)); err != nil {
 		return err
 	}
 	return plan.checkPromises(r.db)

@@ -22,7 +22,7 @@ func (s *Store) ReclaimSpace() error {
 	for _, space := range blockSpaces {
 		// Always delete from height 1, to cover the files that straddled the end of the previous range.
 		w.clear = append(w.clear, [2][]byte{heightKey(space, 1), heightKey(space, lowest)})
-		bytes, err := s.db.EstimateDiskUsage(heightKey(space, s.reclaimed), heightKey(space, lowest-1))
+		bytes, err := pebbleDB(s.db).EstimateDiskUsage(heightKey(space, s.reclaimed), heightKey(space, lowest-1))
 		size += bytes
 		due = due || err != nil || size >= s.opts.memTableBytes/2 // an unreadable file is worth deleting too
 	}
@@ -43,7 +43,7 @@ func (s *Store) ReclaimSpace() error {
 // flushMemTable waits until Pebble has written its memtable to table files.
 func (s *Store) flushMemTable() error {
 	flushed := make(chan error, 1)
-	go func() { flushed <- s.db.Flush() }() // a failed write blocks this goroutine forever
+	go func() { flushed <- pebbleDB(s.db).Flush() }() // a failed write blocks this goroutine forever
 	select {
 	case err := <-flushed:
 		return err

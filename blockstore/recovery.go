@@ -266,7 +266,7 @@ func (f *recoveryPlan) keepPromises(b *pebble.Batch) error {
 
 // renew writes a fresh journal record that reflects the current database, which must be fully durable. This makes all
 // older records obsolete.
-func (j *journal) renew(db *pebble.DB) error {
+func (j *journal) renew(db database) error {
 	st, err := loadSummary(db)
 	if err != nil {
 		return err

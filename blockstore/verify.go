@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
@@ -92,13 +93,15 @@ func VerifyDir(fs vfs.FS, dir string, signers *block.Signers, genesisHash block.
 // checkTables verifies the checksums of all Pebble table files. Lookups alone would miss corruption in old values that
 // a repair has since overwritten.
 func (r *Reader) checkTables(dir string, rep *Report) error {
-	levels, err := r.files.SSTables()
+	levels, err := pebbleDB(r.files).SSTables()
 	if err != nil {
 		return err
 	}
+	opts := pebbleOptions(r.fs, nil, zerolog.Nop(), func(error) {})
+	opts.EnsureDefaults()
 	for _, table := range slices.Concat(levels...) {
 		name := tableName(table)
-		if err := checkTable(r.options, r.options.FS.PathJoin(dir, name)); err != nil {
+		if err := checkTable(opts, r.fs.PathJoin(dir, name)); err != nil {
 			rep.problem(&CorruptionError{Op: OpCheckFiles, Err: fmt.Errorf("table file %s: %w", name, err)})
 		}
 	}
@@ -123,7 +126,7 @@ func checkTable(opts *pebble.Options, path string) error {
 
 // verifier holds the state of one VerifyDir call.
 type verifier struct {
-	db      pebble.Reader
+	db      database
 	signers *block.Signers
 	genesis block.Hash
 	rep     *Report
@@ -291,7 +294,7 @@ func (v *verifier) unreadable(op string, err error) error {
 	return nil
 }
 
-func count(db pebble.Reader, from, to []byte) (n uint64, err error) {
+func count(db database, from, to []byte) (n uint64, err error) {
 	return countUpTo(db, from, to, math.MaxUint64)
 }
 
@@ -389,7 +392,7 @@ func (s idSet) add(id merkle.NodeID) bool {
 // checkRetired checks that the number of stored state nodes equals the number in the latest checkpoint plus the number
 // listed as retired.
 func (v *verifier) checkRetired(c Checkpoint) (err error) {
-	it, err := v.db.NewIter(&pebble.IterOptions{
+	it, err := newIter(v.db, &pebble.IterOptions{
 		LowerBound: []byte{spaceRetired},
 		UpperBound: seqKey(spaceRetired, c.Seq+1),
 	})
@@ -417,7 +420,7 @@ func (v *verifier) checkRetired(c Checkpoint) (err error) {
 }
 
 // dbNodes reads state nodes from a database without a Store.
-type dbNodes struct{ db pebble.Reader }
+type dbNodes struct{ db database }
 
 func (n dbNodes) Node(id merkle.NodeID) ([]byte, error) {
 	return get(n.db, OpReadNode, seqKey(spaceNode, uint64(id)))

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
@@ -36,7 +34,7 @@ type summary struct {
 // also computes the summary to publish once the group is written.
 type group struct {
 	store         *Store
-	pb            *pebble.Batch
+	pb            writeBatch
 	next          summary
 	oldTip        block.Height
 	firstUnsynced uint64                        // first group that was not durable when this group was written
@@ -52,7 +50,7 @@ type group struct {
 func (s *Store) newGroup() *group {
 	st := *s.summary.Load()
 	return &group{
-		store: s, pb: s.db.NewBatch(), next: st, oldTip: st.position.height,
+		store: s, pb: pebbleDB(s.db).NewBatch(), next: st, oldTip: st.position.height,
 		appended: make(map[block.Height]*block.Block),
 	}
 }
@@ -61,11 +59,14 @@ func (s *Store) newGroup() *group {
 // batch is not indexed.
 func checkChange(err error) { invariant(err == nil, "write to an unindexed batch failed: %v", err) }
 
-func (g *group) set(key, value []byte) { checkChange(g.pb.Set(key, value, nil)) }
+// set calls the concrete type, because an interface call would move every key and value to the heap.
+func (g *group) set(key, value []byte) { checkChange(pebbleBatch(g.pb).Set(key, value, nil)) }
 
-func (g *group) delete(key []byte) { checkChange(g.pb.Delete(key, nil)) }
+func (g *group) delete(key []byte) { checkChange(pebbleBatch(g.pb).Delete(key, nil)) }
 
-func (g *group) deleteRange(from, to []byte) { checkChange(g.pb.DeleteRange(from, to, nil)) }
+func (g *group) deleteRange(from, to []byte) {
+	checkChange(pebbleBatch(g.pb).DeleteRange(from, to, nil))
+}
 
 // deleteBlock deletes a block, its execution result, and its entries in the hash and height indexes.
 func (g *group) deleteBlock(h block.Height, hash block.Hash) {
@@ -78,7 +79,7 @@ func (g *group) deleteBlock(h block.Height, hash block.Hash) {
 // setInPlace is like set, but avoids copying a large value: encode appends it directly to the batch's buffer. encode
 // must append exactly size bytes.
 func (g *group) setInPlace(key []byte, size int, encode func([]byte) []byte) {
-	op := g.pb.SetDeferred(len(key), size)
+	op := pebbleBatch(g.pb).SetDeferred(len(key), size)
 	copy(op.Key, key)
 	value := encode(op.Value[:0:size])
 	invariant(len(value) == size, "a value of %d bytes, expected %d", len(value), size)
