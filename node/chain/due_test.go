@@ -388,11 +388,12 @@ func TestRefusedWorkIsPostponed(t *testing.T) {
 // the shortest delay.
 func TestNewVersionTriesPostponedWorkAtOnce(t *testing.T) {
 	const many = 3 * maxScheduled
+	user := newWallet(0).pub
 	cured := schedulerApp{version: "b", Handlers: Handlers{
 		On("plan", executePlan),
 		OnTime("note", func(ctx *Context, m note) error {
 			if m.Text == "bad silence" {
-				return ctx.Mint(newWallet(0).pub, "gold", NewAmount(1))
+				return ctx.Mint(user, "gold", NewAmount(1))
 			}
 			return executeNote(ctx, m)
 		}),

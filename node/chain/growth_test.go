@@ -40,8 +40,9 @@ func TestWrittenBytesAreBounded(t *testing.T) {
 func TestLargeAccountsCountAsWrites(t *testing.T) {
 	const accounts, assets = 12, 6000 // 400 kB each
 	mint := On("mint", func(ctx *Context, m store) (err error) {
+		owner := newWallet(1 + int(m.Count)).pub
 		for n := uint64(0); n < m.Bytes && err == nil; n++ {
-			err = ctx.Mint(newWallet(1+int(m.Count)).pub, fmt.Sprintf("%064d", n), NewAmount(1))
+			err = ctx.Mint(owner, fmt.Sprintf("%064d", n), NewAmount(1))
 		}
 		return err
 	})
