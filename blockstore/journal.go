@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -82,16 +81,21 @@ func createJournal(fs vfs.FS, dir string, ring int) (*journal, error) {
 		firstUnsynced: 1,
 	}).encode(nil)
 	j.inUse = []extent{{size: len(first)}}
-	// Write the file at its full size now, so that later writes never have to extend it.
-	all := make([]byte, 2*ring)
-	copy(all, first)
-	copy(all[ring:], first)
 	name := fs.PathJoin(dir, journalName)
 	file, err := fs.Create(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, fmt.Errorf("create journal: %w", err)
 	}
-	for part := range slices.Chunk(all, createChunkBytes) {
+	// Write the file at its full size now, so that later writes never have to extend it.
+	chunk := make([]byte, createChunkBytes)
+	for at := 0; at < 2*ring; at += len(chunk) {
+		part := chunk[:min(len(chunk), 2*ring-at)]
+		clear(part)
+		for _, mirror := range []int{0, ring} {
+			if mirror < at+len(part) && at < mirror+len(first) {
+				copy(part[max(mirror-at, 0):], first[max(at-mirror, 0):])
+			}
+		}
 		if _, err := file.Write(part); err != nil {
 			return nil, errors.Join(fmt.Errorf("write journal: %w", err), file.Close())
 		}
