@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"flag"
 	"slices"
 	"strings"
 	"testing"
@@ -145,10 +146,19 @@ func (s *script) starve(letters string) (feed func()) {
 	return func() { on = false }
 }
 
-// traced adds a trace to the options of a verbose test.
+// traced adds a trace to the options of a verbose test. With `go test -json`, which is always verbose, it prints the
+// trace only if the test fails.
 func traced(t *testing.T, opt Options) Options {
 	t.Helper()
-	if testing.Verbose() {
+	if flag.Lookup("test.v").Value.String() == "test2json" {
+		var trace strings.Builder
+		opt.Trace = &trace
+		t.Cleanup(func() {
+			if t.Failed() {
+				t.Log(trace.String())
+			}
+		})
+	} else if testing.Verbose() {
 		opt.Trace = t.Output()
 	}
 	return opt
