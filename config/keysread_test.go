@@ -31,6 +31,9 @@ const (
 // program, and requires that each key is read by code outside the packages config and settings, or by a function that
 // such code calls, such as NodeConfig.
 func TestEveryKeyIsRead(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	// These keys exist only so that a raftify.json can be pasted into the config.
 	withoutEffect := []string{"raftify.id", "raftify.encrypt"}
 

@@ -43,6 +43,9 @@ func formsAgain(t *testing.T, size int, tune func(*Config)) (*testCluster, bool)
 }
 
 func TestAllDisksAreLost(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for _, size := range []int{1, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			c, again := formsAgain(t, size, nil)
@@ -136,6 +139,9 @@ func strayPermission(t *testing.T, tune func(*Config)) bool {
 }
 
 func TestStrayPermission(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		if strayPermission(t, nil) {
 			t.Error("the chain begins again")

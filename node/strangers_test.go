@@ -43,6 +43,9 @@ func strangerTx(n, nonce uint64, messages string) *block.Tx {
 // TestStrangersDelayNobody attacks all nodes from one address with an unlimited number of accounts. An honest client,
 // which uses a follower, must never be refused, and must get each response within 100 ms (S2, S3).
 func TestStrangersDelayNobody(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	slow := fmt.Sprintf(`{"type":"transfer","to":"%s","asset":"slow","amount":"1"}`, pub(testKey(1)))
 	const keys = `{"type":"set_threshold","threshold":1}`
 	for name, attack := range map[string]struct {

@@ -167,6 +167,9 @@ func TestCacheKeepsWhatIsUsed(t *testing.T) {
 // A map's memory use is bounded by the cache size plus NewBytes, even if the state is many times larger. After a
 // checkpoint, only the cache remains.
 func TestMemoryIsBoundedWithAStateLargerThanTheCache(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	const cacheBytes, seal = 256 << 10, 128 << 10
 	store := newMemStore()
 	m := Empty(store, WithCacheBytes(cacheBytes), WithFreezeEvery(0, seal))

@@ -38,6 +38,9 @@ type savedMap struct {
 // frozen maps that are never saved, maps that are saved after they were updated, updates during a save, empty states
 // and restarts.
 func TestRetiredNodesAreExact(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	const keep = 3
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 7))

@@ -152,6 +152,9 @@ func TestDefaultGrowthAllows10000Transfers(t *testing.T) {
 
 // Small transactions that write a lot of state exhaust the growth limit, and are then rejected. Payments must continue.
 func TestWritesCountTowardsTheGrowthLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		const burst = 32 << 20
 		c := NewCluster(t, 3, newWarehouse(), growthOptions(burst, true))

@@ -92,6 +92,9 @@ func TestOversizedEntryInALargeMap(t *testing.T) {
 // A rehearsal of a correct migration must report no differences, even though the rehearsed blocks contain migration
 // steps and schedule messages.
 func TestRehearsalReportsOnlyRealDifferences(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		type mark struct{}
 		type remind struct{}

@@ -135,6 +135,9 @@ func TestErrMapChangedFailsEveryTest(t *testing.T) {
 
 // A cluster refuses to propose or switch to a version that changes a map, and continues to run the old version.
 func TestClusterRefusesAChangedMap(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for want, next := range changedEscrows() {
 		synctest.Test(t, func(t *testing.T) {
 			o := escrowOptions()

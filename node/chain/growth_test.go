@@ -38,6 +38,9 @@ func TestWrittenBytesAreBounded(t *testing.T) {
 // inflate another account, so these writes count toward a transaction's access limit only if it touches many such
 // accounts.
 func TestLargeAccountsCountAsWrites(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	const accounts, assets = 12, 6000 // 400 kB each
 	mint := On("mint", func(ctx *Context, m store) (err error) {
 		owner := newWallet(1 + int(m.Count)).pub

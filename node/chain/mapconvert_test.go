@@ -12,6 +12,9 @@ func keepLock(n uint64, l lock) (uint64, lock) { return n, l }
 
 // One entry in the middle of the map cannot be moved. Neither the trial's sample nor its first step contains it.
 func TestCheckStateConvertsEveryEntry(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	const locks, rare = 600, 400
 	padded := func(n uint64, size int) string {
 		if n != rare {
@@ -104,6 +107,9 @@ func TestConversionIsCheckedAfterOnMigrate(t *testing.T) {
 }
 
 func TestCheckStateKeepsNoConvertedEntries(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	const locks, valueBytes = 500, 64 << 10
 	var heap []int64 // at the first and at the last entry
 	l := lockChain(t, locks, func(old *Map[uint64, lock]) Handler {

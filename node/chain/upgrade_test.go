@@ -363,6 +363,9 @@ func TestTrialEndsWithItsContext(t *testing.T) {
 // Binaries that list the same versions in a different order agree on every block. Each block has the version recorded
 // in its parent's state.
 func TestOrderOfAppsDoesNotMatter(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	const seeds = 40
 	for seed := range uint64(seeds) {
 		rng := rand.New(rand.NewPCG(seed, 1))

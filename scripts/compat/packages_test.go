@@ -57,6 +57,9 @@ func promised(t *testing.T) map[string][]string {
 // This test checks the Go names that node/docs/COMPATIBILITY.md promises to keep. Their signatures must not refer to
 // any type in this module that is not itself covered by the promise.
 func TestGoPackagesAreKept(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	supported := promised(t)
 	// Import these two packages as well, because their types are covered if a promised signature uses them.
 	supported["node/api"], supported["blockstore/block"] = nil, nil

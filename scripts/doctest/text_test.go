@@ -83,7 +83,11 @@ func TestLinks(t *testing.T) {
 func TestNamesExist(t *testing.T) {
 	var tests strings.Builder
 	for _, file := range files(t, ".", "_test.go") {
-		tests.WriteString(read(t, file))
+		for line := range strings.Lines(read(t, file)) {
+			if strings.Contains(line, "func Test") {
+				tests.WriteString(line)
+			}
+		}
 	}
 	makefile := read(t, "Makefile")
 	name := regexp.MustCompile("`(?:(Test\\w+)[`/]|make\\s([a-z0-9\\s-]+))")

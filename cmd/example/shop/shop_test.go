@@ -185,6 +185,9 @@ func TestKilledLeader(t *testing.T) {
 // Whatever clients send and whichever faults occur, the escrow account holds at least the amount on offer. It may hold
 // more, because anyone can transfer to it.
 func TestSimulation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	apptest.Simulate(t, New(), func(r chain.Reader) error {
 		var offered uint64
 		if err := byPrice.Range(r, chain.Prefix("gold"), func(_ string, lot Lot) (bool, error) {

@@ -16,6 +16,9 @@ import (
 // TestTransferChoosesTheCheaperMethod verifies that a node fetches whole subtrees if its own state differs
 // substantially from the new state, and fetches only the differences otherwise.
 func TestTransferChoosesTheCheaperMethod(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	const n, plenty = 6000, 1 << 30
 	var smallMaps []merkle.Change // occupy most of the top of the tree, but few of its bytes
 	for i := range 200 {
