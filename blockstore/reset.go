@@ -1,6 +1,7 @@
 package blockstore
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/baton-ha/baton/blockstore/merkle"
@@ -24,7 +25,22 @@ func (s *Store) StateDamaged() (bool, error) {
 // CheckState reads and verifies every state node of checkpoint c. It returns an error, such as a
 // [*merkle.CorruptionError], for the first missing or corrupt node.
 func (s *Store) CheckState(c Checkpoint) error {
-	return merkle.Walk(s, c.Root, c.RootNode, func(merkle.NodeID, merkle.Hash) (bool, error) { return true, nil })
+	return s.WalkState(c, nil, func([]byte, int) error { return nil })
+}
+
+// WalkState is like CheckState, but skips the nodes before tree position from (see [merkle.Map.Walk]). It calls visit
+// with the position and size of each intact node, and stops if visit returns an error. visit may retain pos.
+func (s *Store) WalkState(c Checkpoint, from []byte, visit func(pos []byte, size int) error) error {
+	m, err := merkle.Load(s, c.Root, c.RootNode, merkle.WithCacheBytes(0))
+	if err != nil {
+		return err
+	}
+	var stopped error
+	err = m.Walk(nil, from, func(pos, enc []byte) bool {
+		stopped = visit(pos, len(enc))
+		return stopped == nil
+	})
+	return cmp.Or(err, stopped)
 }
 
 // ResetState atomically deletes all checkpoints after c, or every checkpoint if c is nil. The node must then

@@ -6,7 +6,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/execution"
@@ -26,36 +25,19 @@ var ErrWrongChain = execution.ErrWrongChain
 // ErrWrongKey is returned by New when Config.ProcessorKey is not one of the chain's processor keys.
 var ErrWrongKey = execution.ErrWrongKey
 
-// restoreOrRepair restores the chain from the store. If corruption prevents that, it fetches corrupt blocks from peers
-// or rolls a corrupt state back to an older state, and tries again. All of this happens before the node takes part in
-// elections or replication.
+// restoreOrRepair restores the chain from the store. If a corrupt block prevents that, it fetches the block from peers
+// and tries again. All of this happens before the node takes part in elections or replication.
 func (n *Node) restoreOrRepair(cfg execution.Config) (*execution.Restored, error) {
-	rolledBack, err := n.store.StateDamaged()
-	if err != nil {
-		return nil, err
-	}
-	if rolledBack {
-		if err := execution.RollBackState(n.store, n.log, nil); err != nil {
-			return nil, err
-		}
-	}
 	repaired := map[block.Height]bool{}
 	for {
 		restored, err := execution.Restore(cfg)
-		if err == nil {
-			return restored, nil
-		}
 		damage, ok := errors.AsType[*blockstore.CorruptionError](err)
-		switch {
-		case ok && !blockstore.IsStateDamage(err) && !repaired[damage.Height] &&
-			damage.Height <= n.store.Committed().Height:
-			repaired[damage.Height] = true
-			err = n.repairBeforeStart(damage)
-		case !rolledBack && (blockstore.IsStateUnusable(err) || errors.Is(err, chain.ErrBadState)):
-			rolledBack = true
-			err = execution.RollBackState(n.store, n.log, err)
+		if !ok || blockstore.IsStateDamage(err) || repaired[damage.Height] ||
+			damage.Height > n.store.Committed().Height {
+			return restored, err
 		}
-		if err != nil {
+		repaired[damage.Height] = true
+		if err := n.repairBeforeStart(damage); err != nil {
 			return nil, err
 		}
 	}

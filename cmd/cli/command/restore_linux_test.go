@@ -13,6 +13,10 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
@@ -143,6 +147,33 @@ func TestRestoreOntoOldDisk(t *testing.T) {
 	next.recoverAll()
 	next.pay()
 	next.wantPaid(2)
+}
+
+// A single node avoids replaying its whole chain by combining the state in its backup with its own later blocks.
+func TestRestoreReplacesCorruptState(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	old := newSite(t, 1)
+	old.set(0, "state.checkpoint_blocks", "1")
+	old.start()
+	old.pay()
+	old.pay()
+	saved := old.backUp(0)
+	old.pay()
+	old.pay()
+	old.stop()
+	data := old.file(0, "data")
+	storetest.Edit(t, vfs.Default, data, func(db *pebble.DB) error {
+		return db.DeleteRange([]byte{'n'}, []byte{'n' + 1}, pebble.Sync) // all state nodes
+	})
+	next, restore := old.successor(1)
+	good(t, restore...)
+	clitest.MustHave(t, good(t, append(next.recoverCommand(0), "--from", data)...), "from height 5 on")
+	next.start()
+	next.pay()
+	next.wantPaid(5)
+	clitest.MustHave(t, next.importBlocks(saved.Prefix), "this node has all blocks and receipts")
 }
 
 // After upgrades, a restore requires only the code for the chain's current version.

@@ -188,6 +188,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		_ = held.release() // a slow startup is reporting progress, so stop holding back its log
 		_ = parent.Status(text)
 	}
+	cfg.Interrupt = cmd.Context().Done()
 	ownApp := func(a chain.App) bool { _, builtIn := a.(chain.Ledger); return !builtIn }
 	if parent.PID() > 0 && slices.ContainsFunc(p.Apps, ownApp) {
 		// Only custom applications need this: no transaction can crash or hang the built-in ledger.
@@ -224,6 +225,9 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	reloads := &reloader{log: log, parent: parent, settings: reload.New(&p.Binary, file, files, level)}
 	cfg.Reload = reloads.reload
 	n, err := openServer(cmd.Context(), files, cfg)
+	if errors.Is(err, context.Canceled) {
+		return nil // a shutdown that interrupts startup is not a failure
+	}
 	if errors.Is(err, node.ErrWrongChain) {
 		return fmt.Errorf("%w; compare genesis.json with the other nodes' copies, and if it is correct, run `%s "+
 			"reinit`",

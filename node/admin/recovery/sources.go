@@ -84,20 +84,17 @@ func (a *Agent) execute(force bool) (block.Height, error) {
 	if end == 0 {
 		return 0, nil
 	}
-	damaged, err := a.store.StateDamaged()
-	if damaged {
-		err = execution.RollBackState(a.store, a.cfg.Logger, nil)
-	}
-	if err != nil {
-		return 0, err
-	}
 	// Treat committed blocks whose signatures are missing as merely durable. Either a source supplies the signatures,
 	// or the new leader signs the blocks.
 	var restored *execution.Restored
-	if err = a.store.Uncommit(); err == nil {
+	err := a.store.Uncommit()
+	if err == nil {
 		restored, err = execution.Restore(execution.Config{
 			Keys: a.cfg.Keys, Store: a.store, Executor: a.cfg.Executor, Sections: a.cfg.Sections, Logger: a.cfg.Logger,
 		})
+	}
+	if err == nil {
+		err = a.store.Uncommit() // Restore may have discarded a corrupt checkpoint above the latest signed block
 	}
 	if err != nil {
 		return 0, a.cfg.explainDamage(fmt.Errorf("data directory %s: %w", a.cfg.DataDir, err))

@@ -36,6 +36,10 @@ type Config struct {
 	Executor *chain.Executor
 	Logger   zerolog.Logger
 
+	// Status, if not nil, receives progress messages during a slow startup. Closing Interrupt aborts the startup.
+	Status    func(string)
+	Interrupt <-chan struct{}
+
 	// AppSection is the application's section of the config file. It is passed to the application's [chain.Loader].
 	AppSection json.RawMessage
 	// Supervisor is nil if the node runs without a supervising process.

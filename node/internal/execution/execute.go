@@ -99,7 +99,7 @@ func (e *Engine) reproduce(ctx context.Context, b *block.Block, generation uint6
 		st, err = e.apply(parent, b)
 	}
 	switch {
-	// The error concerns either b or an ancestor in the local chain that has no stored result; see restoreStates.
+	// The error concerns either b or an ancestor in the local chain that has no stored result; see replayBlocks.
 	case chain.IsRefusal(err), errors.Is(err, errDeadly):
 		e.cfg.Logger.Error().Err(err).Uint64("height", uint64(b.Header.Height)).Stringer("hash", b.Hash()).
 			Str("proposer", b.Header.Proposer).Msg("failed to reproduce block")

@@ -119,13 +119,6 @@ func prepareStore(store *blockstore.Store, cfg *Config) error {
 			return err
 		}
 	}
-	if damaged, err := store.StateDamaged(); err != nil {
-		return err
-	} else if damaged {
-		if err := execution.RollBackState(store, cfg.Logger, nil); err != nil {
-			return err
-		}
-	}
 	return catchup.CheckStored(store, statesync.Pinned(cfg.Sync.Pin))
 }
 

@@ -1,0 +1,168 @@
+package execution
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// ErrStateDamaged is returned when the stored state is no longer readable (PROTOCOL R25). The next Restore or
+// NewFollower rebuilds it from an older checkpoint or from genesis.
+var ErrStateDamaged = errors.New("stored state is corrupt: restart the node to rebuild it")
+
+// reinitShortcut is the advice for an operator who does not want to wait for a replay.
+const reinitShortcut = "if the other nodes are healthy, it is faster to stop this node and run `reinit`"
+
+// rollBackState reverts the store to its latest intact checkpoint, or to genesis if there is none. The corrupt state
+// may be the only copy of nearly all its entries, so rollBackState deletes nothing unless checkRebuild succeeds. cause
+// is nil if an earlier run found the corruption.
+func rollBackState(cfg *Config, cause error) error {
+	cfg.Logger.Warn().AnErr("cause", cause).Msg("stored state is corrupt; looking for an intact checkpoint")
+	intact, err := findIntactCheckpoint(cfg)
+	if err != nil {
+		return err
+	}
+	if err := checkRebuild(cfg, intact); err != nil {
+		return fmt.Errorf("the stored state is corrupt, and was kept because it cannot be rebuilt: %w", err)
+	}
+	if intact == nil {
+		cfg.Logger.Warn().Msg("discarding corrupt state; replaying all blocks from genesis; " + reinitShortcut)
+	} else {
+		cfg.Logger.Warn().Uint64("height", uint64(intact.Height)).Msg("resuming from the last intact checkpoint")
+	}
+	return cfg.Store.ResetState(intact)
+}
+
+// findIntactCheckpoint returns the latest intact checkpoint whose block is stored, or nil if there is none.
+func findIntactCheckpoint(cfg *Config) (*blockstore.Checkpoint, error) {
+	store := cfg.Store
+	all, err := store.Checkpoints()
+	if err != nil {
+		all = nil // the list itself is corrupt, and only a full reset rewrites it
+	}
+	progress := newProgress(cfg, "checking state nodes", 0)
+	var reached []byte
+	visit := func(pos []byte, _ int) error {
+		reached = pos
+		return progress.step()
+	}
+	for _, cp := range slices.Backward(all) {
+		if cp.Height < store.Base() {
+			break
+		}
+		// Checkpoints share most of their nodes, so look first where the later checkpoint was corrupt.
+		from := reached
+		err := store.WalkState(cp, from, visit)
+		if err == nil && len(from) > 0 {
+			err = store.WalkState(cp, nil, visit)
+		}
+		if err == nil {
+			return &cp, nil
+		}
+		if !blockstore.IsStateUnusable(err) {
+			return nil, fmt.Errorf("check checkpoint %d: %w", cp.Height, err)
+		}
+		cfg.Logger.Warn().Err(err).Uint64("height", uint64(cp.Height)).Msg("found corrupt state checkpoint")
+	}
+	return nil, nil
+}
+
+// checkRebuild checks that this node has everything that it needs to get from the given checkpoint, or from genesis if
+// that is nil, to its latest checkpoint: the initial state, intact blocks, and their application versions. Only the
+// replay itself can reveal a block that the application now executes differently.
+func checkRebuild(cfg *Config, from *blockstore.Checkpoint) error {
+	store, ex := cfg.Store, cfg.Executor
+	latest, ok := store.Checkpoint()
+	if !ok {
+		return nil
+	}
+	if from == nil && store.Base() > 1 {
+		return fmt.Errorf("the blocks below height %d are not stored: %s", store.Base(), blockstore.ReinitHint)
+	}
+	if _, _, err := restoreGenesis(cfg, nil); err != nil { // detects the genesis file of another chain
+		return err
+	}
+	start := cmp.Or(from, &blockstore.Checkpoint{}).Height
+	progress := newProgress(cfg, "checking blocks", latest.Height-start+1)
+	for h := start; h <= latest.Height; h++ {
+		b, err := store.Block(h)
+		if err := cmp.Or(err, progress.step()); err != nil {
+			return err
+		}
+		if version := b.Header.ChainVersion; h > start && !ex.HasCode(version) {
+			return lacksVersion(ex, h, version)
+		}
+	}
+	if from != nil {
+		return nil
+	}
+	_, st, err := ex.Genesis(nil)
+	if err == nil && st.Adopted() {
+		err = fmt.Errorf("this binary does not reproduce the genesis state: install a binary that does, or %s",
+			blockstore.ReinitHint)
+	}
+	return err
+}
+
+// lacksVersion returns the error for a binary that no longer contains the application version of block h.
+func lacksVersion(ex *chain.Executor, h block.Height, version string) error {
+	return fmt.Errorf(
+		"%w: block %d requires version %s, but this binary contains only %s: "+
+			"install a binary that also contains %s, or %s",
+		chain.ErrNoCode, h, version, strings.Join(ex.CodeVersions(), ", "), version, blockstore.ReinitHint)
+}
+
+const (
+	// firstProgress is how long a startup task runs before it reports its progress. A normal startup reports none.
+	firstProgress = 2 * time.Second
+	progressEvery = 10 * time.Second
+)
+
+// startupProgress reports a slow startup task to the log and to Config.Status.
+type startupProgress struct {
+	cfg           *Config
+	task          string
+	done, total   uint64 // total is 0 if it is unknown
+	started, next time.Time
+}
+
+func newProgress(cfg *Config, task string, blocks block.Height) *startupProgress {
+	now := time.Now()
+	return &startupProgress{cfg: cfg, task: task, total: uint64(blocks), started: now, next: now.Add(firstProgress)}
+}
+
+// step counts one item. It returns context.Canceled once Config.Interrupt is closed.
+func (p *startupProgress) step() error {
+	select {
+	case <-p.cfg.Interrupt:
+		return context.Canceled
+	default:
+	}
+	p.done++
+	now := time.Now()
+	if now.Before(p.next) {
+		return nil
+	}
+	p.next = now.Add(progressEvery)
+	text := fmt.Sprintf("%s: %d", p.task, p.done)
+	if p.total > 0 {
+		left := time.Duration(float64(now.Sub(p.started)) / float64(p.done) * float64(p.total-p.done))
+		text += fmt.Sprintf(" of %d, about %v left", p.total, left.Round(time.Second))
+		if left > time.Minute {
+			text += "; " + reinitShortcut
+		}
+	}
+	p.cfg.Logger.Info().Msg(text)
+	if p.cfg.Status != nil {
+		p.cfg.Status(text)
+	}
+	return nil
+}

@@ -1,0 +1,216 @@
+package execution
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+const rebuildBlocks, rebuildCheckpointBlocks = 100, 10
+
+// newRebuildFixture stores a final chain with checkpoints and without results. It returns the state at the tip.
+func newRebuildFixture(t *testing.T) (*chainFixture, *Config, *chain.State) {
+	t.Helper()
+	w := newChainFixture(t)
+	cfg := w.config(newRecorder())
+	cfg.State.CheckpointBlocks = rebuildCheckpointBlocks
+	st, err := w.restart(&cfg)
+	for nonce := uint64(0); nonce < rebuildBlocks && err == nil; nonce++ {
+		var b *block.Block
+		b, st = w.build(st, w.tx(0, nonce))
+		w.commit(b)
+		w.sign(b)
+		if st.Map().Frozen() {
+			_, err = w.store.SaveState(t.Context(), st.Map(), st.Height(), b.Hash())
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return w, &cfg, st
+}
+
+// corrupt overwrites record n of a key space. Package blockstore documents the layout.
+func (w *chainFixture) corrupt(space byte, n uint64) {
+	w.t.Helper()
+	if err := w.store.Close(); err != nil {
+		w.t.Fatal(err)
+	}
+	storetest.Edit(w.t, w.fs, storetest.Dir, func(db *pebble.DB) error {
+		return db.Set(binary.BigEndian.AppendUint64([]byte{space}, n), []byte("nonsense"), pebble.Sync)
+	})
+	w.store = storetest.Open(w.t, w.fs)
+}
+
+// corruptIdleEntry corrupts a state node that all checkpoints share, and marks the state as the Repairer would.
+func (w *chainFixture) corruptIdleEntry() {
+	w.t.Helper()
+	cp, _ := w.store.Checkpoint()
+	oldest := merkle.NodeID(math.MaxUint64)
+	err := merkle.Walk(w.store, cp.Root, cp.RootNode, func(id merkle.NodeID, _ merkle.Hash) (bool, error) {
+		oldest = min(oldest, id)
+		return true, nil
+	})
+	if err := errors.Join(err, w.store.MarkStateDamaged()); err != nil {
+		w.t.Fatal(err)
+	}
+	w.corrupt('n', uint64(oldest))
+}
+
+// TestRebuildFromGenesis verifies that a replay stores its results without waiting for each of them, and prunes its
+// checkpoints unless the node is an archive.
+func TestRebuildFromGenesis(t *testing.T) {
+	for _, archive := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w, cfg, want := newRebuildFixture(t)
+			w.corruptIdleEntry()
+			cfg.State.Archive = archive
+			began := time.Now()
+			if st, err := w.restart(cfg); err != nil || st.Root() != want.Root() {
+				t.Fatalf("the state was not rebuilt: %v", err)
+			}
+			if waited := time.Since(began); waited > rebuildBlocks*time.Second/1500 {
+				t.Errorf("the replay waited for %v of virtual time", waited)
+			}
+			if r, err := w.store.Result(rebuildBlocks); r.WriteSet == nil {
+				t.Errorf("the last result is not stored: %v", err)
+			}
+			all, err := w.store.Checkpoints()
+			if pruned := len(all) == cfg.State.Keep; err != nil || pruned == archive {
+				t.Errorf("archive %t: %d checkpoints, %v", archive, len(all), err)
+			}
+			for _, cp := range all {
+				if err := w.store.CheckState(cp); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+}
+
+// TestRebuildFromCheckpoint verifies that corruption that startup itself finds costs only the affected checkpoint.
+func TestRebuildFromCheckpoint(t *testing.T) {
+	w, cfg, want := newRebuildFixture(t)
+	cp, _ := w.store.Checkpoint()
+	w.corrupt('n', uint64(cp.RootNode))
+	app := countingApp{executed: &atomic.Int64{}, made: &atomic.Int64{}}
+	cfg.Store, cfg.Executor = w.store, w.executor(w.genesis, app)
+	f, err := NewFollower(*cfg)
+	if err != nil || f.Final().State().Root() != want.Root() || app.executed.Load() != rebuildCheckpointBlocks {
+		t.Fatalf("executed %d blocks: %v", app.executed.Load(), err)
+	}
+}
+
+// sluggishLedger takes a second for each message.
+type sluggishLedger struct{ chain.Ledger }
+
+func (a sluggishLedger) Execute(ctx *chain.Context, m chain.Message) error {
+	<-time.After(time.Second)
+	return a.Ledger.Execute(ctx, m)
+}
+
+// TestRebuildReportsAndResumes verifies that a slow replay reports its progress, can be interrupted, and then resumes.
+func TestRebuildReportsAndResumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg, want := newRebuildFixture(t)
+		w.corruptIdleEntry()
+		var log strings.Builder
+		var reports []string
+		ctx, cancel := context.WithTimeout(t.Context(), 55*time.Second)
+		defer cancel()
+		cfg.Executor, cfg.Logger, cfg.Interrupt = w.executor(w.genesis, sluggishLedger{}), zerolog.New(&log), ctx.Done()
+		cfg.Status = func(text string) { reports = append(reports, text) }
+		if _, err := w.restart(cfg); !errors.Is(err, context.Canceled) {
+			t.Fatalf("interrupted replay: %v", err)
+		}
+		if len(reports) != 6 || !strings.Contains(reports[0], "2 of 100") || !strings.Contains(reports[0], "`reinit`") ||
+			!strings.Contains(log.String(), reports[0]) {
+			t.Errorf("reports %q, log %s", reports, &log)
+		}
+		app := countingApp{executed: &atomic.Int64{}, made: &atomic.Int64{}}
+		cfg.Executor, cfg.Interrupt = w.executor(w.genesis, app), nil
+		if st, err := w.restart(cfg); err != nil || st.Root() != want.Root() || app.executed.Load() > 50 {
+			t.Errorf("the second start executed %d blocks: %v", app.executed.Load(), err)
+		}
+	})
+}
+
+// changedGenesisLedger is a ledger whose Genesis function was changed after the chain had started.
+type changedGenesisLedger struct{ chain.Ledger }
+
+func (changedGenesisLedger) Genesis(ctx *chain.Context, _ *chain.Genesis) error {
+	return ctx.Set([]byte("added"), []byte("later"))
+}
+
+// TestRebuildKeepsTheOnlyState verifies that a node that lacks anything that a replay needs deletes no checkpoint.
+func TestRebuildKeepsTheOnlyState(t *testing.T) {
+	for want, prepare := range map[string]func(*chainFixture, *Config){
+		"block 1 requires version": func(w *chainFixture, cfg *Config) {
+			cfg.Executor = w.executor(w.genesis, nextLedger{chain.Handlers{chain.Transfers()}})
+		},
+		"block 101 requires version": func(w *chainFixture, _ *Config) {
+			tip, err := w.store.Block(rebuildBlocks)
+			cp, _ := w.store.Checkpoint()
+			m, loadErr := merkle.Load(w.store, cp.Root, cp.RootNode)
+			if err := errors.Join(err, loadErr); err != nil {
+				w.t.Fatal(err)
+			}
+			header := child(tip, 0).Header
+			header.ChainVersion = "next"
+			upgraded := block.New(header, nil)
+			w.commit(upgraded)
+			if _, err := w.store.SaveState(w.t.Context(), m, header.Height, upgraded.Hash()); err != nil {
+				w.t.Fatal(err)
+			}
+		},
+		"does not reproduce the genesis state": func(w *chainFixture, cfg *Config) {
+			cfg.Executor = w.executor(w.genesis, changedGenesisLedger{})
+		},
+		ErrWrongChain.Error(): func(w *chainFixture, cfg *Config) {
+			w.genesis.ChainID = "other"
+			cfg.Executor = w.executor(w.genesis, chain.Ledger{})
+		},
+		"(height 42): corrupt": func(w *chainFixture, _ *Config) { w.corrupt('b', 42) },
+		"below height 5": func(w *chainFixture, _ *Config) {
+			if _, err := w.store.PruneBlocks(5); err != nil {
+				w.t.Fatal(err)
+			}
+		},
+	} {
+		t.Run(want, func(t *testing.T) {
+			w, cfg, _ := newRebuildFixture(t)
+			w.corruptIdleEntry()
+			prepare(w, cfg)
+			checkpoints := func() []blockstore.Checkpoint {
+				all, err := w.store.Checkpoints()
+				if err != nil {
+					t.Fatal(err)
+				}
+				return all
+			}
+			before := checkpoints()
+			if _, err := w.restart(cfg); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("start: %v", err)
+			}
+			if marked, err := w.store.StateDamaged(); !marked || !slices.Equal(checkpoints(), before) {
+				t.Errorf("the state was reset: %v", err)
+			}
+		})
+	}
+}
