@@ -56,6 +56,7 @@
 //	mmigration   -> the key at which an interrupted migration resumes (migrate.go)
 //	mimport      -> u8 [ImportState]
 //	mdamage      -> u8 1: the stored state is corrupt
+//	mscrub       -> u64 completed passes || height || tree position: a [ScrubPosition]
 //	mfolder      -> 16 random bytes, generated when the directory is created
 //	mgenesis     -> SHA-256 of the genesis source || block hash
 //	mrecovery    -> opaque

@@ -187,7 +187,7 @@ func (n *Node) collect(ch base.Samples) {
 	counter("damaged_total", "Corrupt blocks and states detected on this node.", n.base.Repairer.Damaged())
 	counter("repaired_total", "Corrupt blocks that were repaired.", n.base.Repairer.Repaired())
 	counter("scrub_passes_total",
-		"Scrub passes, each of which checks all stored data for corruption.", n.base.Scrubber.Passes())
+		"Scrub passes, each of which checks the state and all blocks for corruption.", n.base.Scrubber.Passes())
 	counter("scrub_bytes_total",
 		"Approximate bytes read while checking stored data for corruption.", n.base.Scrubber.Bytes())
 }

@@ -74,7 +74,7 @@ func Default() Sections {
 			AheadWait:    2 * time.Second,
 		},
 		State: State{Keep: 4, CheckpointBlocks: 1000, CheckpointBytes: 64 << 20},
-		Scrub: Scrub{Interval: Duration(24 * time.Hour), BytesPerSecond: 4 << 20},
+		Scrub: Scrub{Interval: Duration(24 * time.Hour), BytesPerSecond: 8 << 20},
 		Sync:  Sync{Mode: ModeState, Rate: 16 << 20, Sources: []string{}},
 	}
 }

@@ -79,8 +79,9 @@ func (r *Retention) CheckProcessor(p *Problems) {
 
 // Scrub is the scrub section.
 type Scrub struct {
-	// Interval is how often the node checks all blocks and the latest state checkpoint for corruption. "off" disables
-	// the check. The first pass starts within an hour of startup.
+	// Interval is the pause between two passes, each of which checks the latest state checkpoint and then all blocks
+	// for corruption. "off" disables the check. A pass covers about 7,000 small blocks or 8 MiB per second, so it takes
+	// days on a long chain. It starts, or resumes where it stopped, within an hour of startup.
 	Interval Duration `json:"interval"`
 	// BytesPerSecond limits the rate at which a scrub pass reads data.
 	BytesPerSecond int `json:"-"`

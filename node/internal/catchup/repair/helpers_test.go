@@ -85,7 +85,6 @@ func (w *fakeNode) MakeGenesis() (*block.Block, error)         { return w.blocks
 func (w *fakeNode) Height() block.Height                       { return block.Height(len(w.blocks) - 1) }
 func (w *fakeNode) Stored() block.Height                       { return w.Height() }
 func (w *fakeNode) Events(block.Height) (*block.Events, error) { return w.events() }
-func (*fakeNode) HoldStates() func()                           { return func() {} }
 
 func (w *fakeNode) Receipt(tx block.Hash) (api.Receipt, bool, error) {
 	height, index, ok, err := w.Lookup(tx)

@@ -61,7 +61,6 @@ type Chain interface {
 	Final(h block.Height) (block.Final, error)
 	Receipt(tx block.Hash) (api.Receipt, bool, error)
 	Events(h block.Height) (*block.Events, error)
-	HoldStates() (release func())
 }
 
 // Blocks fetches final blocks from peers and verifies their signatures. See statesync.Client.

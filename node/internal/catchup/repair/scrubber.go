@@ -11,7 +11,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/wait"
 )
@@ -21,18 +20,31 @@ import (
 // saturate a CPU.
 const (
 	blockCost = 8 << 10
-	nodeCost  = 256
+	nodeCost  = 512
 
-	spendAtOnce = 64 << 10
-	maxSpend    = spendAtOnce + block.MaxBlockBytes + blockCost
+	spendAtOnce = 256 << 10
 )
 
-// Scrubber slowly reads all committed blocks and the latest stored state in order to detect corruption, which it hands
-// to the Repairer. Create a Scrubber with NewScrubber.
+// Verifying every signature and index entry of an old chain would take months. A pass therefore does so only for the
+// latest recentBlocks blocks, and for one in sampleEvery of the older blocks, with a different sample in each pass. The
+// other blocks get the sequential check of [blockstore.Store.ScanBlocks]. One Pebble checksum covers dozens of index
+// entries, so the sample still reads nearly all of the indexes.
+const (
+	recentBlocks = 10_000
+	sampleEvery  = 16
+)
+
+// saveEvery is how often a pass saves its position.
+const saveEvery = 2 * time.Second
+
+// Scrubber slowly reads the latest stored state and all committed blocks in order to detect corruption, which it hands
+// to the Repairer. It resumes an unfinished pass after a restart. Create a Scrubber with NewScrubber.
 type Scrubber struct {
 	cfg      settings.Scrub
 	repairer *Repairer
+	store    *blockstore.Store
 	genesis  block.Hash
+	recent   block.Height // recentBlocks; tests lower it
 
 	passes, bytes atomic.Uint64
 	failure       atomic.Pointer[error]
@@ -40,13 +52,16 @@ type Scrubber struct {
 	rate   *rate.Limiter // limits the bytes read per second
 	unpaid int           // bytes read but not yet charged to rate; accessed only by Run
 	unread error         // last read error in the current pass, other than corruption
+
+	position blockstore.ScrubPosition
+	savedAt  time.Time
 }
 
 // NewScrubber returns a Scrubber for r's store. genesis is the hash of block 0.
 func NewScrubber(cfg settings.Scrub, r *Repairer, genesis block.Hash) *Scrubber {
 	return &Scrubber{
-		cfg: cfg, repairer: r, genesis: genesis,
-		rate: rate.NewLimiter(rate.Limit(cfg.BytesPerSecond), maxSpend),
+		cfg: cfg, repairer: r, store: r.cfg.Store, genesis: genesis, recent: recentBlocks,
+		rate: rate.NewLimiter(rate.Limit(cfg.BytesPerSecond), spendAtOnce), position: r.cfg.Store.ScrubPosition(),
 	}
 }
 
@@ -56,15 +71,16 @@ func (s *Scrubber) Passes() uint64 { return s.passes.Load() }
 // Bytes returns the approximate number of bytes read so far.
 func (s *Scrubber) Bytes() uint64 { return s.bytes.Load() }
 
-// Failure returns the error that prevented the last pass from reading all data, or nil. Corruption is reported by
-// [Repairer.Failure] instead.
+// Failure returns the error that prevented the current or the last pass from reading all data, or nil. Corruption is
+// reported by [Repairer.Failure] instead.
 func (s *Scrubber) Failure() error { return *cmp.Or(s.failure.Load(), new(error)) }
 
 // soon is the maximum delay before the first pass, and before the next pass after a read failure. It ensures that a
 // node that restarts daily is still scrubbed.
 const soon = time.Hour
 
-// Run performs a scrub pass every cfg.Interval until ctx is done. An interval of 0 disables scrubbing.
+// Run performs scrub passes, with a pause of cfg.Interval between them, until ctx is done. An interval of 0 disables
+// scrubbing.
 func (s *Scrubber) Run(ctx context.Context) {
 	if s.cfg.Interval == 0 {
 		return
@@ -78,7 +94,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 		if err != nil {
 			log.Error().Err(err).Msg("scrub failed to check or repair some of the stored data")
 		} else {
-			log.Debug().Msg("scrub completed; all stored data is intact")
+			log.Debug().Msg("scrub completed without finding corruption")
 		}
 		if pause = soon; s.unread == nil {
 			pause = s.cfg.Interval.Std()
@@ -89,78 +105,138 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 }
 
-// Pass reads all committed blocks and the latest state once, and repairs corrupt blocks. The returned error describes
-// any corruption that remains. Pass must not be called while Run is running, unless cfg.Interval is 0.
+// Pass checks the latest state and then the committed blocks, each from where an interrupted pass stopped, and repairs
+// corrupt blocks. The returned error describes any corruption that remains. Pass must not be called while Run is
+// running, unless cfg.Interval is 0.
 func (s *Scrubber) Pass(ctx context.Context) error {
-	return errors.Join(s.scrubBlocks(ctx), s.scrubState(ctx))
-}
+	s.savedAt = time.Now()
+	defer s.save()
+	stateErr := s.scrubState(ctx)
+	stateChecked := time.Now()
 
-// scrubBlocks checks the blocks from the last committed block downwards, because each block supplies the expected hash
-// of its parent.
-func (s *Scrubber) scrubBlocks(ctx context.Context) error {
-	store := s.repairer.cfg.Store
-	commit := store.Committed()
-	want, h := commit.Hash, commit.Height
-	var failed error
-	for {
-		err := s.repairer.check(ctx, h, want)
-		switch {
-		case errors.Is(err, blockstore.ErrPruned):
-			h, want = 0, s.genesis
+	// Check the blocks downwards, because each block supplies the expected hash of its parent.
+	top := s.store.Committed().Height
+	s.position.Height = min(cmp.Or(s.position.Height, top), top)
+	var want block.Hash
+	var blockErr error
+	for ctx.Err() == nil && s.position.Height >= max(s.store.Base(), 1) {
+		if parent, ok := s.scanToSample(ctx, top, want); ok {
+			want = parent
 			continue
-		case err != nil:
-			failed = err
-			s.report(err) // queue the block, so that the Repairer retries long before the next pass
 		}
-		if h == 0 || ctx.Err() != nil {
-			return errors.Join(failed, ctx.Err())
+		parent, err := s.scrubBlock(ctx, s.position.Height, want)
+		if ctx.Err() != nil {
+			break
 		}
-		b, err := store.Block(h)
-		size := blockCost
-		if err == nil {
-			want, size = b.Header.Parent, size+b.Size()
-		} else if want, err = store.TrustedHash(h - 1); err != nil && !errors.Is(err, blockstore.ErrPruned) {
-			return errors.Join(failed, err)
-		}
-		if h--; h > 0 && h < store.Base() {
-			h, want = 0, s.genesis
-		}
-		if err := s.spend(ctx, size); err != nil {
-			return errors.Join(failed, err)
+		s.position.Height--
+		want, blockErr = parent, cmp.Or(err, blockErr)
+		// The blocks can take days, and the state should not go unchecked for that long.
+		if time.Since(stateChecked) > max(s.cfg.Interval.Std(), soon) {
+			stateErr = s.scrubState(ctx)
+			stateChecked = time.Now()
 		}
 	}
+	if err := ctx.Err(); err != nil {
+		return errors.Join(stateErr, blockErr, err)
+	}
+	s.position = blockstore.ScrubPosition{Pass: s.position.Pass + 1}
+	_, err := s.scrubBlock(ctx, 0, s.genesis)
+	return errors.Join(stateErr, blockErr, err)
 }
 
-// scrubState reads every node of the latest stored state.
-func (s *Scrubber) scrubState(ctx context.Context) error {
-	defer s.repairer.chain.HoldStates()()
-	store := s.repairer.cfg.Store
-	cp, ok := store.Checkpoint()
-	if !ok {
-		return nil
+// scanToSample advances over the old blocks above this pass's next sample, and returns the hash of that sample. want is
+// the hash of the current block. It returns false, without advancing, if the current block needs a full check.
+func (s *Scrubber) scanToSample(ctx context.Context, top block.Height, want block.Hash) (block.Hash, bool) {
+	h := s.position.Height
+	count := min((h+block.Height(s.position.Pass))%sampleEvery, h)
+	if count == 0 || top-h < s.recent || want.IsZero() {
+		return block.Hash{}, false
 	}
-	err := merkle.Walk(store, cp.Root, cp.RootNode, func(merkle.NodeID, merkle.Hash) (bool, error) {
-		return true, s.spend(ctx, nodeCost)
-	})
-	s.report(err)
-	return err
+	parent, size, ok := s.store.ScanBlocks(h-count+1, h, want)
+	if ok {
+		s.position.Height -= count
+	}
+	s.spend(ctx, size)
+	return parent, ok
+}
+
+// scrubBlock fully checks block h, whose hash must be want, and returns the hash of its parent. Either hash is zero if
+// it is unknown.
+func (s *Scrubber) scrubBlock(ctx context.Context, h block.Height, want block.Hash) (parent block.Hash, err error) {
+	if want.IsZero() {
+		want, err = s.store.TrustedHash(h)
+	}
+	if err == nil {
+		err = s.repairer.check(ctx, h, want)
+	}
+	if errors.Is(err, blockstore.ErrPruned) {
+		return parent, nil
+	}
+	s.report(err) // queue the block, so that the Repairer retries long before the next pass
+	size := blockCost
+	if b, err := s.store.Block(h); err == nil && b.Hash() == want {
+		parent, size = b.Header.Parent, size+b.Size()
+	}
+	s.spend(ctx, size)
+	return parent, err
+}
+
+// errPause interrupts a walk of the state when it is time to wait for the rate limiter.
+var errPause = errors.New("pause")
+
+// scrubState reads every node of the stored state. After each pause it continues in whichever checkpoint is then the
+// latest, so it never keeps old checkpoints from being pruned.
+func (s *Scrubber) scrubState(ctx context.Context) error {
+	for ctx.Err() == nil {
+		cp, ok := s.store.Checkpoint()
+		if !ok {
+			return nil
+		}
+		cost := 0
+		err := s.store.WalkState(cp, s.position.State, func(pos []byte, size int) error {
+			if s.position.State = pos; cost >= spendAtOnce {
+				return errPause
+			}
+			cost += max(size, nodeCost)
+			return nil
+		})
+		latest, _ := s.store.Checkpoint()
+		s.spend(ctx, cost)
+		if errors.Is(err, errPause) || err != nil && latest != cp { // cp may have been pruned while we read it
+			continue
+		}
+		s.position.State = nil
+		if blockstore.IsStateUnusable(err) {
+			s.repairer.StateDamaged(err)
+		}
+		s.report(err)
+		return err
+	}
+	return nil
 }
 
 // report passes corruption errors to the Repairer and records other errors for Failure. It ignores ErrNotFound,
-// because a snapshot install may remove blocks during a pass.
+// because a snapshot install may raise the base during a pass.
 func (s *Scrubber) report(err error) {
 	if err != nil && !s.repairer.Report(err) && !errors.Is(err, blockstore.ErrNotFound) {
 		s.unread = err
+		s.failure.Store(new(err)) // the end of the pass may be days away
 	}
 }
 
-// spend charges the given number of bytes to the rate limiter and waits if necessary. State nodes are small, so
-// charges are accumulated until they reach spendAtOnce.
-func (s *Scrubber) spend(ctx context.Context, bytes int) error {
+// spend charges the given number of bytes to the rate limiter, and waits if necessary or until ctx is done. Charges are
+// accumulated until they reach spendAtOnce. It also saves the position when that is due.
+func (s *Scrubber) spend(ctx context.Context, bytes int) {
 	s.bytes.Add(uint64(bytes))
-	if s.unpaid += bytes; s.unpaid < spendAtOnce {
-		return ctx.Err()
+	for s.unpaid += bytes; s.unpaid >= spendAtOnce; s.unpaid -= spendAtOnce {
+		_ = s.rate.WaitN(ctx, spendAtOnce) // the callers check ctx
 	}
-	bytes, s.unpaid = s.unpaid, 0
-	return s.rate.WaitN(ctx, min(bytes, maxSpend))
+	if time.Since(s.savedAt) >= saveEvery {
+		s.save()
+	}
+}
+
+func (s *Scrubber) save() {
+	s.store.SaveScrubPosition(s.position)
+	s.savedAt = time.Now()
 }

@@ -3,6 +3,7 @@ package repair
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,7 +12,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/settings"
 )
@@ -53,17 +56,16 @@ func TestScrub(t *testing.T) {
 // TestScrubRate verifies that the scrubber reads at the configured rate, whatever the size of the individual reads.
 func TestScrubRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 20}, nil, block.Hash{})
+		r := newFakeNode(storetest.Open(t, vfs.NewMem()), nil).repairer()
+		s := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 20}, r, block.Hash{})
 		spend := func(size, total int) time.Duration {
 			begun := time.Now()
 			for range total / size {
-				if err := s.spend(t.Context(), size); err != nil {
-					t.Fatal(err)
-				}
+				s.spend(t.Context(), size)
 			}
 			return time.Since(begun).Round(time.Millisecond)
 		}
-		spend(spendAtOnce, maxSpend) // use up the initial burst
+		spend(spendAtOnce, spendAtOnce) // use up the initial burst
 		for _, size := range []int{nodeCost, spendAtOnce, 1 << 20} {
 			if took := spend(size, 32<<20); took < 31*time.Second || took > 33*time.Second {
 				t.Errorf("32 MiB in parts of %d bytes took %v at a MiB a second", size, took)
@@ -94,6 +96,127 @@ func TestScrubFailure(t *testing.T) {
 		reads.Off()
 		if <-time.After(5 * soon); scrubber.Failure() != nil || scrubber.Passes() != 2 {
 			t.Errorf("after %d passes: %v", scrubber.Passes(), scrubber.Failure())
+		}
+	})
+}
+
+// TestScrubOldBlocks verifies that every pass finds corrupt records of old blocks, that the samples eventually cover
+// all signatures and index entries, and that old blocks are cheap.
+func TestScrubOldBlocks(t *testing.T) {
+	blocks := storetest.Chain(10 * sampleEvery)
+	tx := blocks[101].Txs[0].Hash()
+	s := damaged(t, blocks, func(db *pebble.DB) error {
+		wrong := storetest.Final(blocks[1]).Signature
+		return errors.Join(
+			overwrite(db, record('b', 1)), db.Delete(record('b', 20), pebble.Sync), overwrite(db, record('h', 37)),
+			db.Delete(record('s', 54), pebble.Sync), db.Set(record('s', 71), make([]byte, 64), pebble.Sync),
+			db.Set(record('c', 88), []byte("short"), pebble.Sync),
+			// Only a full check finds these two.
+			db.Delete(append([]byte{'t'}, tx[:]...), pebble.Sync), db.Set(record('s', 113), wrong[:], pebble.Sync),
+		)
+	})
+	r := newFakeNode(s, blocks).repairer()
+	scrubber := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash())
+	scrubber.recent = 0
+	for pass := range sampleEvery {
+		if err := scrubber.Pass(t.Context()); err != nil || r.Repaired() < 6 {
+			t.Fatalf("pass %d: %v, %d repaired", pass, err, r.Repaired())
+		}
+	}
+	if r.Repaired() != 8 || !intact(s, blocks) {
+		t.Errorf("%d repaired", r.Repaired())
+	}
+	if cost := int(scrubber.Bytes()) / sampleEvery / len(blocks); cost > blockCost/5 {
+		t.Errorf("an old block costs %d bytes", cost)
+	}
+}
+
+// rewriteState saves a checkpoint at the tip in which every entry has the given value, and prunes older checkpoints.
+// The scrubber pauses several times while it reads this state.
+func rewriteState(t *testing.T, s *blockstore.Store, m *merkle.Map, value string) *merkle.Map {
+	t.Helper()
+	changes := make([]merkle.Change, 6*spendAtOnce/nodeCost)
+	for i := range changes {
+		changes[i] = merkle.Change{Key: fmt.Append(nil, i), Value: []byte(value)}
+	}
+	m, err := m.Update(changes)
+	if tip, hash := s.Tip(); err == nil {
+		m = m.Freeze()
+		_, err = s.SaveState(t.Context(), m, tip, hash)
+	}
+	for more := true; more && err == nil; {
+		more, err = s.PruneState(1, s.Committed().Height)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+// TestScrubResumes verifies that a node that restarts too often to check either its state or its blocks in one run
+// still checks the state first, and then reaches its oldest block.
+func TestScrubResumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		blocks, disk := storetest.Chain(300), vfs.NewMem()
+		s := storetest.Open(t, disk)
+		storetest.WriteChain(t, s, blocks)
+		rewriteState(t, s, merkle.Empty(s), "value")
+		var repaired uint64
+		for run := 0; s.ScrubPosition().Pass == 0; run++ {
+			if err := s.Close(); err != nil || run == 50 {
+				t.Fatalf("no complete pass after %d runs: %v", run, err)
+			}
+			if run == 0 {
+				storetest.Edit(t, disk, storetest.Dir, func(db *pebble.DB) error { return overwrite(db, record('b', 1)) })
+			}
+			s = storetest.Open(t, disk)
+			r := newFakeNode(s, blocks).repairer()
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(3500*time.Millisecond, cancel)
+			_ = NewScrubber(settings.Scrub{BytesPerSecond: spendAtOnce}, r, blocks[0].Hash()).Pass(ctx)
+			synctest.Wait()
+			if p := s.ScrubPosition(); run == 0 && (len(p.State) == 0 || p.Height != 300) {
+				t.Fatalf("the first run stopped at %+v, not in the state", p)
+			}
+			repaired += r.Repaired()
+		}
+		if repaired != 1 {
+			t.Errorf("%d blocks were repaired", repaired)
+		}
+	})
+}
+
+// TestScrubState verifies that a missing state node is corruption, unless its checkpoint was pruned during the pass.
+func TestScrubState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		blocks, disk := storetest.Chain(1), vfs.NewMem()
+		s := storetest.Open(t, disk)
+		storetest.WriteChain(t, s, blocks)
+		m := rewriteState(t, s, merkle.Empty(s), "old")
+		found := make(chan uint64)
+		pass := func() {
+			r := newFakeNode(s, blocks).repairer()
+			_ = NewScrubber(settings.Scrub{BytesPerSecond: spendAtOnce}, r, blocks[0].Hash()).Pass(t.Context())
+			found <- r.Damaged()
+		}
+		go pass()
+		if <-time.After(2 * saveEvery); len(s.ScrubPosition().State) == 0 {
+			t.Error("the position is not saved during a pass")
+		}
+		if rewriteState(t, s, m, "new"); <-found != 0 {
+			t.Error("pruning was mistaken for corruption")
+		}
+		cp, _ := s.Checkpoint()
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+		storetest.Edit(t, disk, storetest.Dir, func(db *pebble.DB) error {
+			return db.Delete(record('n', block.Height(cp.RootNode-1)), pebble.Sync)
+		})
+		s = storetest.Open(t, disk)
+		go pass()
+		if <-found != 1 {
+			t.Error("the missing node was not reported")
 		}
 	})
 }
