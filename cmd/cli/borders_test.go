@@ -31,7 +31,7 @@ func TestModulesCanBeLeftOut(t *testing.T) {
 	const demo, launch = module + "cmd/internal/demo", module + "cmd/launch"
 	for pkg, absent := range map[string][]string{
 		"cmd/cli":         {demo, launch, sim, bridge + "/funds"}, // the load generators are sim/load and funds
-		"cmd/baton":       {bridge + "/devchain", bridge + "/funds"},
+		"cmd/baton":       {bridge + "/devchain", bridge + "/funds", sim + "/aged"},
 		"cmd/cli/command": {bridge, index, s3, sqlite, postgres, minio, sim},
 		"cmd/cli/bridge":  {index, s3, sqlite, postgres, minio, sim},
 		"cmd/cli/index":   {bridge + "/evm", bridge + "/devchain", s3, minio, sim}, // it reads the bridge's ledger
