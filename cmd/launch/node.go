@@ -173,7 +173,8 @@ func (n *Node) Metric(ctx context.Context, name string) (int, error) {
 	}
 	for line := range strings.Lines(string(body)) {
 		if f := strings.Fields(line); len(f) == 2 && strings.HasSuffix(f[0], name) {
-			return strconv.Atoi(f[1])
+			value, err := strconv.ParseFloat(f[1], 64) // a million is written as 1e+06
+			return int(value), err
 		}
 	}
 	return 0, fmt.Errorf("%s has no metric %s", n.ID, name)

@@ -33,7 +33,9 @@
 //
 // `bench sync` measures how long a node takes to catch up, for several state sizes: after kill -9, from an empty data
 // directory, and after missing the last sixth of the accounts. It also reports the CPU time of all nodes. For the empty
-// node it adds the download of old blocks, a plain copy of as many bytes, and the latency at the other nodes.
+// node it adds the download of old blocks, a plain copy of as many bytes, and the latency at the other nodes. Finally,
+// a node misses 2,000 blocks at each chain length in --chains, and bench reports how much it downloads until it has all
+// blocks again. An empty --accounts or --chains skips the respective cases.
 //
 // `bench backup` backs up a cluster with many accounts at two chain lengths. It reports the CPU time and size of a
 // backup, the CPU time of `baton restore`, and the latency of payments with and without a running backup.

@@ -25,37 +25,53 @@ type syncBench struct {
 }
 
 // runSync measures how long a node takes to catch up after a restart, from an empty data directory and after an outage,
-// for several state sizes.
+// for several state sizes and chain lengths.
 func runSync(ctx context.Context, bed *testbed, args []string) error {
 	fs := bed.flags("bench sync", 17800)
 	fs.StringVar(&bed.baton, "baton", "bin/baton", "baton binary to measure")
 	fs.StringVar(&bed.before, "before", "", "second baton binary, measured in the same rounds")
 	sizes := fs.String("accounts", "300000,1000000", "comma-separated numbers of accounts in the state")
 	blocks := fs.Int("blocks", 16_000, "number of old blocks with one payment each, at least 1000")
+	lengths := fs.String("chains", "20000,200000", "comma-separated chain lengths at which a node misses 2000 blocks")
 	rounds := fs.Int("rounds", 3, "number of rounds at each size; the report shows their medians")
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
-	for text := range strings.SplitSeq(*sizes, ",") {
-		accounts, err := strconv.Atoi(text)
-		if err != nil {
-			return fmt.Errorf("--accounts: %w", err)
-		}
+	run := func(accounts, blocks int, measure func(*syncBench, context.Context) error) error {
 		b := &syncBench{
-			bed: bed, accounts: accounts, blocks: *blocks, rounds: *rounds,
+			bed: bed, accounts: accounts, blocks: blocks, rounds: *rounds,
 			figures: map[string]map[string][]float64{},
 		}
-		err = b.measure(ctx)
-		b.print(os.Stdout) // partial results are useful even after an error
+		defer b.print(os.Stdout) // partial results are useful even after an error
+		return measure(b, ctx)
+	}
+	if err := forEachNumber(*sizes, func(n int) error { return run(n, *blocks, (*syncBench).measure) }); err != nil {
+		return fmt.Errorf("--accounts %w", err)
+	}
+	err := forEachNumber(*lengths, func(n int) error { return run(gapAccounts, n, (*syncBench).measureGap) })
+	if err != nil {
+		return fmt.Errorf("--chains %w", err)
+	}
+	return nil
+}
+
+// forEachNumber calls f with each number in a comma-separated list, which may be empty. An error starts with the
+// number.
+func forEachNumber(list string, f func(int) error) error {
+	for text := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' }) {
+		n, err := strconv.Atoi(text)
+		if err == nil {
+			err = f(n)
+		}
 		if err != nil {
-			return err
+			return fmt.Errorf("%s: %w", text, err)
 		}
 	}
 	return nil
 }
 
-// measure runs all cases. The outage case grows the state, so it needs new clusters for each round. The other cases
-// share their clusters.
+// measure runs the cases that depend on the state's size. The outage case grows the state, so it needs new clusters for
+// each round. The other cases share their clusters.
 func (b *syncBench) measure(ctx context.Context) error {
 	err := b.withClusters(ctx, nil, func() error {
 		return b.inTurn(ctx,

@@ -1,0 +1,78 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/cmd/launch/agedcluster"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/bench/internal/load"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/sim/aged"
+)
+
+const (
+	// gapBlocks is how many blocks the follower misses. It is enough to make the follower install a snapshot.
+	gapBlocks = 2000
+	// gapAccounts is the size of the state, which is the same for every chain length.
+	gapAccounts = 10_000
+)
+
+// measureGap measures the cost of a short outage, which should not depend on the chain's length.
+func (b *syncBench) measureGap(ctx context.Context) error {
+	return b.withClusters(ctx, nil, func() error {
+		return b.inTurn(ctx, syncStep{1, b.age}, syncStep{b.rounds, b.gap})
+	})
+}
+
+// age gives a new cluster a long chain.
+func (b *syncBench) age(ctx context.Context, s *system) error {
+	s.nonces = make([]uint64, 1) // account 0 sends the payments that the follower misses
+	if err := agedcluster.Age(ctx, s.Cluster, config.Program{Name: "baton"}, []chain.App{chain.Ledger{}}, aged.Options{
+		Blocks: b.blocks, Messages: aged.Transfers(b.blocks, b.accounts), Sender: load.Key(1), Until: time.Now(),
+	}); err != nil {
+		return err
+	}
+	return s.start(ctx)
+}
+
+// gap stops a follower for gapBlocks blocks, and waits until it has the whole chain again.
+func (b *syncBench) gap(ctx context.Context, s *system) error {
+	c, err := newCatchUp(ctx, s)
+	if err != nil {
+		return err
+	}
+	stopProcess(c.node.Process())
+	if err := s.grow(ctx, c.others.Nodes[0], gapBlocks); err != nil {
+		return err
+	}
+	ready, err := c.start(ctx)
+	if err != nil {
+		return err
+	}
+	_ = launch.Sleep(ctx, 2*time.Second) // until then, the node may still report its history from before the snapshot
+	if _, err := c.await(ctx, "have all blocks and events", func(api.Status) (bool, error) {
+		type member struct {
+			ID         string
+			Base       uint64
+			EventsBase uint64 `json:"events_base"` // older binaries (--before) include it in Base
+		}
+		var cluster struct{ Members []member }
+		err := c.node.GetJSON(ctx, requestTimeout, "/v1/cluster", &cluster)
+		return slices.ContainsFunc(cluster.Members, func(m member) bool {
+			return m.ID == c.node.ID && max(m.Base, m.EventsBase) <= 1
+		}), err
+	}); err != nil {
+		return err
+	}
+	total, err := c.node.Metric(ctx, "baton_peer_received_bytes_total")
+	snapshot, snapshotErr := c.node.Metric(ctx, "baton_sync_received_bytes_total")
+	b.recordCost(s, "gap", ready)
+	b.record(s, "gap: downloaded, MB", float64(total)/1e6)
+	b.record(s, "gap: size of the snapshot, kB", float64(snapshot)/1e3)
+	return errors.Join(err, snapshotErr)
+}
