@@ -173,7 +173,7 @@ func (m *historyModel) check(tb testing.TB, s *Store) {
 			continue
 		}
 		_, err := s.Final(h)
-		if at, _, _, lookupErr := s.Lookup(b.Txs[0].Hash()); err != nil || lookupErr != nil || at != h {
+		if at, _, found, lookupErr := s.Lookup(b.Txs[0].Hash()); err != nil || lookupErr != nil || !found || at != h {
 			tb.Fatalf("block %d: %v; receipt at %d, %v", h, err, at, lookupErr)
 		}
 		if e, err := s.Events(h); (e != nil) != m.hasEvent[i+1] || errors.Is(err, ErrNoEvents) == m.hasEvent[i+1] {

@@ -237,16 +237,20 @@ func atHeight(h block.Height, err error) error {
 }
 
 // Lookup returns the block height of a committed transaction and its index within that block. ok is false if the
-// transaction is not in any block from [Store.Base] upward.
+// transaction is not in any block from [Store.Base] upward. h is then 0, or the height of the hidden block that
+// contains the transaction. This lets a caller notice that the base was above h during the call.
 func (s *Store) Lookup(txHash block.Hash) (h block.Height, index uint32, ok bool, err error) {
 	// Load the base first. An entry that refers to a detached block may be overwritten before the base moves below it.
 	hi := &s.summary.Load().history
 	r, err := read(s.db, "find transaction", hashKey(spaceTx, txHash), decodeTxRef)
-	if errors.Is(err, ErrNotFound) || err == nil && hi.hides(r.height) {
+	if errors.Is(err, ErrNotFound) {
 		return 0, 0, false, nil
 	}
 	if err != nil {
 		return 0, 0, false, err
+	}
+	if hi.hides(r.height) {
+		return r.height, 0, false, nil
 	}
 	if r.height > s.summary.Load().commit.Height {
 		return 0, 0, false, nil // the commit is visible in Pebble but is not durable yet

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -102,14 +103,14 @@ func TestStateSync(t *testing.T) {
 				continue
 			}
 			r.Events = "" // events are transferred separately
-			if a, err := n.client.Receipt(ctx, c.cfgs[other].ID, r.Hash); err != nil || !a.Found || a.Receipt != r {
+			if a, err := n.client.Receipt(ctx, c.cfgs[other].ID, peerapi.ReceiptQuery{Tx: r.Hash}); err != nil || !a.Found || a.Receipt != r {
 				t.Errorf("nonce %d, from another node: %+v %v, was %+v", nonce, a, err, r)
 			}
 			if f, err := n.oldBlocks.Block(ctx, r.Height); err != nil || f.Block.Hash() != r.BlockHash {
 				t.Errorf("block %d, from another node: %v", r.Height, err)
 			}
 		}
-		if a, err := n.client.Receipt(ctx, c.cfgs[other].ID, block.Hash{7}); err != nil || a.Found || a.Base > 1 ||
+		if a, err := n.client.Receipt(ctx, c.cfgs[other].ID, peerapi.ReceiptQuery{Tx: block.Hash{7}}); err != nil || a.Found || a.Base > 1 ||
 			a.Height < 60 {
 			t.Errorf("unknown transaction, from another node: %+v %v", a, err)
 		}

@@ -39,6 +39,15 @@ func TestLateClientPaysOnce_Mutation(t *testing.T) {
 	})
 }
 
+func TestPaymentInGapPaysOnce_Mutation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newGapCluster(t, func(cfg *Config) { cfg.mutant.rules = []string{ignoreGap} })
+		if paid, err := c.resendLost(); paid != "14" {
+			t.Errorf("without the rule a payment of 7 gave the receiver %s: %v", paid, err)
+		}
+	})
+}
+
 func trustOwnClock(cfg *Config) { cfg.mutant.rules = []string{ownClock} }
 
 func TestLeaderWithWrongClock_Mutation(t *testing.T) {

@@ -270,7 +270,8 @@ func (f *FinalChain) HashAt(h block.Height) (block.Hash, error) {
 }
 
 // Receipt looks up a transaction in the final blocks. It returns false if the transaction is not among the receipts
-// stored on this node.
+// that this node serves. The receipt is then zero, except for its height if the transaction is known to be in a block
+// below the store's base.
 func (f *FinalChain) Receipt(tx block.Hash) (api.Receipt, bool, error) {
 	f.mu.RLock()
 	p, ok := f.places[tx]
@@ -281,12 +282,18 @@ func (f *FinalChain) Receipt(tx block.Hash) (api.Receipt, bool, error) {
 		if err != nil {
 			return api.Receipt{}, false, fmt.Errorf("look up transaction %v: %w", tx, err)
 		}
-		if !found || h > tip {
+		if !found {
+			return api.Receipt{Height: h}, false, nil
+		}
+		if h > tip {
 			return api.Receipt{}, false, nil
 		}
 		p = place{h, i}
 	}
 	hash, err := f.HashAt(p.height)
+	if errors.Is(err, blockstore.ErrPruned) {
+		return api.Receipt{Height: p.height}, false, nil
+	}
 	if err != nil {
 		return api.Receipt{}, false, err
 	}

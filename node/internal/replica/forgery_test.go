@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
 
 // TestLyingProcessor verifies that a replica neither believes nor passes on a forged receipt from a processor.
@@ -46,7 +47,7 @@ func TestLyingProcessor(t *testing.T) {
 		if _, err := r.Submit(t.Context(), tx); !client.IsCode(err, api.CodeUnknownOutcome) {
 			t.Errorf("the lie was passed on: %v", err)
 		}
-		if answer, err := r.Processors().Receipt(t.Context(), liar, tx.Hash()); err == nil && answer.Found {
+		if answer, err := r.Processors().Receipt(t.Context(), liar, peerapi.ReceiptQuery{Tx: tx.Hash()}); err == nil && answer.Found {
 			t.Errorf("the receipt was believed: %+v", answer)
 		}
 	})

@@ -134,10 +134,10 @@ func (t *Tracker) start(ctx context.Context, txs []chain.Parsed, wait api.Wait) 
 	for i, result := range txs {
 		s := &list[i]
 		if err := Refusal(t.cfg.Executor, t.cfg.Chain, result); err != nil {
-			s.answer.Receipt, s.answer.Err = t.unparsed(result.Raw, err)
+			s.answer.Receipt, s.answer.Err = t.unparsed(ctx, result.Raw, err)
 			continue
 		}
-		used, r, err := t.usedNonce(ctx, result.Tx, before)
+		used, r, err := t.usedNonce(ctx, result.Tx, before, 0)
 		if _, refused := errors.AsType[*chain.TxError](err); refused && !current {
 			// The signing key may have been added to the account in a block that this node has not received yet. Check
 			// again on an up-to-date state.
@@ -145,7 +145,7 @@ func (t *Tracker) start(ctx context.Context, txs []chain.Parsed, wait api.Wait) 
 				err = failed
 			} else {
 				before, current = now, true
-				used, r, err = t.usedNonce(ctx, result.Tx, before)
+				used, r, err = t.usedNonce(ctx, result.Tx, before, 0)
 			}
 		}
 		switch {
@@ -168,7 +168,7 @@ func (t *Tracker) start(ctx context.Context, txs []chain.Parsed, wait api.Wait) 
 	if st := t.cfg.Chain.State(); st != first {
 		for _, p := range added {
 			//nolint:contextcheck // p outlives the request
-			if used, r, err := t.usedNonce(t.ctx, p.tx, st); used && err == nil {
+			if used, r, err := t.usedNonce(t.ctx, p.tx, st, p.unusedAt); used && err == nil {
 				t.mu.Lock()
 				t.finish(p, r, nil)
 				t.mu.Unlock()
@@ -227,19 +227,26 @@ func Refusal(ex *chain.Executor, final Chain, p chain.Parsed) error {
 // unparsed returns the response for a transaction that Refusal has refused. For a malformed transaction, it first
 // looks for a receipt. An earlier application version may have executed the transaction, and an error would make the
 // client sign the same messages again in the new format (PROTOCOL T4).
-func (t *Tracker) unparsed(raw *block.Tx, refusal error) (api.Receipt, error) {
+func (t *Tracker) unparsed(ctx context.Context, raw *block.Tx, refusal error) (api.Receipt, error) {
 	fault, ok := errors.AsType[*chain.TxError](refusal)
 	if !ok || fault.Kind != chain.Malformed {
 		return api.Receipt{}, ClientError(refusal)
 	}
-	r, found, _, err := t.cfg.History.LookUp(raw.Hash())
-	if err != nil {
-		return api.Receipt{}, t.cfg.Reader.ClientError(t.cfg.Chain.State(), err)
-	}
-	if !found {
+	nonce, ok := chain.ConsumedNonce(raw)
+	if !ok {
 		return api.Receipt{}, ClientError(refusal)
 	}
-	return r, nil
+	st := t.cfg.Chain.State()
+	next, err := st.Nonce(nonce.Account)
+	if err != nil {
+		return api.Receipt{}, t.cfg.Reader.ClientError(st, err)
+	}
+	if nonce.Nonce < next {
+		if r, found, err := t.receiptOfUsedNonce(ctx, raw.Hash(), nonce, 0); found || err != nil {
+			return r, err
+		}
+	}
+	return api.Receipt{}, ClientError(refusal)
 }
 
 // add registers the transactions of a client's batch as pending, queues them for the leader, and returns the new
@@ -274,7 +281,7 @@ func (t *Tracker) add(client fairshare.Client, list []started) []*pending {
 			t.serial++
 			p.serial = t.serial
 			t.pending[p.tx.Hash()] = p
-			t.nonces[accountNonce{p.tx.Sender(), p.tx.Nonce()}]++
+			t.nonces[p.tx.AccountNonce()]++
 			t.bytes += int64(p.tx.Size())
 			added = append(added, p)
 		}
@@ -335,11 +342,12 @@ func (t *Tracker) enqueue(p *pending) {
 
 // usedNonce reports whether tx's nonce is already used in the final state st. If so, it returns either the receipt of
 // tx or the error to send to the client. If this node lacks old receipts, that lookup blocks while it queries other
-// members.
+// members. unusedAt is a final height at which the nonce was still unused, or 0 if none is known.
 //
 // An unused nonce needs no lookup. In that case, the error is a *chain.TxError if tx's keys are not authorized for its
 // account, which stops third parties from filling the account's slots in the pool (PROTOCOL K7).
-func (t *Tracker) usedNonce(ctx context.Context, tx *chain.Tx, st *chain.State) (bool, api.Receipt, error) {
+func (t *Tracker) usedNonce(ctx context.Context, tx *chain.Tx, st *chain.State, unusedAt block.Height,
+) (bool, api.Receipt, error) {
 	next, fault, err := st.CheckSender(tx)
 	if fault != nil {
 		err = fault
@@ -347,7 +355,7 @@ func (t *Tracker) usedNonce(ctx context.Context, tx *chain.Tx, st *chain.State) 
 	if err != nil || tx.Nonce() >= next {
 		return false, api.Receipt{}, err
 	}
-	r, found, err := t.receiptOfUsedNonce(ctx, tx.Hash())
+	r, found, err := t.receiptOfUsedNonce(ctx, tx.Hash(), tx.AccountNonce(), unusedAt)
 	if err == nil && !found {
 		err = api.BadNonce(next)
 	}
@@ -356,8 +364,10 @@ func (t *Tracker) usedNonce(ctx context.Context, tx *chain.Tx, st *chain.State) 
 
 // receiptOfUsedNonce searches all members for a transaction's receipt, and translates failures into API errors for the
 // client.
-func (t *Tracker) receiptOfUsedNonce(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
-	r, found, err := t.cfg.History.Receipt(ctx, tx)
+func (t *Tracker) receiptOfUsedNonce(
+	ctx context.Context, tx block.Hash, nonce chain.AccountNonce, unusedAt block.Height,
+) (api.Receipt, bool, error) {
+	r, found, err := t.cfg.History.ReceiptOfUsedNonce(ctx, tx, nonce, unusedAt)
 	switch {
 	case errors.Is(err, repair.ErrHistoryUnavailable), err != nil && ctx.Err() != nil:
 		err = api.UnknownOutcome() // an unreachable member may have the receipt, and may already have served it
@@ -437,7 +447,7 @@ func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
 	}
 	delete(t.pending, h)
 	delete(t.rejected, h)
-	nonce := accountNonce{p.tx.Sender(), p.tx.Nonce()}
+	nonce := p.tx.AccountNonce()
 	if t.nonces[nonce]--; t.nonces[nonce] == 0 {
 		delete(t.nonces, nonce)
 	}

@@ -111,12 +111,6 @@ func (p *pending) nonceWasUsed(r *peerapi.Rejection) bool {
 	return r.Err.Kind == chain.BadNonce && p.tx.Nonce() < r.Err.ExpectedNonce
 }
 
-// accountNonce identifies one nonce of one account. It is used as a map key.
-type accountNonce struct {
-	account chain.PublicKey
-	nonce   uint64
-}
-
 // overtook reports whether r rejects a transaction only because it reached the leader ahead of the account's earlier
 // nonces. This can happen because messages are reordered, or because a resent transaction arrives after its
 // successors. We conclude that the client left no gap if the missing nonces have been used since, or if the first and
@@ -136,7 +130,8 @@ func (t *Tracker) overtook(r *peerapi.Rejection) bool {
 			return true // resend, and let the leader decide again
 		}
 		t.mu.Lock()
-		coming := t.nonces[accountNonce{sender, next}] > 0 && t.nonces[accountNonce{sender, nonce - 1}] > 0
+		coming := t.nonces[chain.AccountNonce{Account: sender, Nonce: next}] > 0 &&
+			t.nonces[chain.AccountNonce{Account: sender, Nonce: nonce - 1}] > 0
 		t.mu.Unlock()
 		// Retry if the state has changed, because a new block may have removed the missing nonces from the pending
 		// set.
@@ -178,7 +173,7 @@ const askAgainAfter = 300 * time.Millisecond
 // until it gets a definitive result.
 func (t *Tracker) askReceipt(p *pending, r *peerapi.Rejection) {
 	for {
-		receipt, included, err := t.receiptOfUsedNonce(t.ctx, r.Hash)
+		receipt, included, err := t.receiptOfUsedNonce(t.ctx, r.Hash, p.tx.AccountNonce(), p.unusedAt)
 		answer, _ := errors.AsType[*api.Error](err)
 		gone := answer != nil && answer.Code == api.CodeReceiptGone
 		decided := err == nil || gone

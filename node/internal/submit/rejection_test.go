@@ -262,8 +262,14 @@ func executeOldVersion(b *trackerFixture) *block.Tx {
 
 func TestReceiptOfAnOldVersion(t *testing.T) {
 	b := newTrackerFixture(t)
-	if r, err := b.submitOne(executeOldVersion(b)); err != nil || r.Height != 1 {
+	old := executeOldVersion(b)
+	if r, err := b.submitOne(old); err != nil || r.Height != 1 {
 		t.Errorf("%+v, %v", r, err)
+	}
+	b.base = 2
+	b.receipts = func(block.Hash) (api.Receipt, bool, error) { return api.Receipt{Height: 1}, true, nil }
+	if r, err := b.submitOne(old); err != nil || r.Height != 1 {
+		t.Errorf("with the receipt on another member: %+v, %v", r, err)
 	}
 }
 

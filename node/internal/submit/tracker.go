@@ -66,11 +66,12 @@ type Chain interface {
 	HashAt(h block.Height) (block.Hash, error)
 }
 
-// History looks up the receipts of final transactions; see [repair.History]. LookUp is local, whereas Receipt also
-// queries other members.
+// History looks up the receipts of final transactions; see [repair.History]. LookUp is local, whereas
+// ReceiptOfUsedNonce also queries other members.
 type History interface {
 	LookUp(tx block.Hash) (r api.Receipt, found bool, base block.Height, err error)
-	Receipt(ctx context.Context, tx block.Hash) (r api.Receipt, found bool, err error)
+	ReceiptOfUsedNonce(ctx context.Context, tx block.Hash, nonce chain.AccountNonce, unusedAt block.Height,
+	) (r api.Receipt, found bool, err error)
 }
 
 // Reader performs linearizable reads of the state, and converts read errors into API errors. See reads.Reader.
@@ -101,13 +102,13 @@ type Tracker struct {
 
 	mu       sync.Mutex
 	pending  map[block.Hash]*pending
-	nonces   map[accountNonce]int    // the number of pending transactions with each nonce
-	bytes    int64                   // total size of the pending transactions
-	rejected map[block.Hash]*pending // transactions rejected on a block that is not final yet
-	queue    []*pending              // transactions waiting to be forwarded to the leader
-	unsorted bool                    // set if queue needs to be sorted by compareTags
-	serial   uint64                  // serial number of the most recent pending record
-	stopped  bool                    // set by Stop; no further transactions are accepted
+	nonces   map[chain.AccountNonce]int // the number of pending transactions with each nonce
+	bytes    int64                      // total size of the pending transactions
+	rejected map[block.Hash]*pending    // transactions rejected on a block that is not final yet
+	queue    []*pending                 // transactions waiting to be forwarded to the leader
+	unsorted bool                       // set if queue needs to be sorted by compareTags
+	serial   uint64                     // serial number of the most recent pending record
+	stopped  bool                       // set by Stop; no further transactions are accepted
 
 	room      *fairshare.Backlog
 	displaced []*pending                  // transactions evicted by the running add call
@@ -161,7 +162,7 @@ func New(cfg Config) *Tracker {
 	t := &Tracker{
 		cfg: cfg, wake: make(chan struct{}, 1), sender: NewSender(cfg.Inc, cfg.Boot), retry: retryAfter,
 		pending: map[block.Hash]*pending{}, rejected: map[block.Hash]*pending{}, windows: map[string]*Window{},
-		nonces: map[accountNonce]int{}, room: fairshare.NewBacklog(cfg.MaxPending, cfg.MaxPendingBytes),
+		nonces: map[chain.AccountNonce]int{}, room: fairshare.NewBacklog(cfg.MaxPending, cfg.MaxPendingBytes),
 		clients: map[fairshare.Client]*share{}, paced: time.NewTimer(time.Hour),
 	}
 	t.paced.Stop()
@@ -320,7 +321,7 @@ func (t *Tracker) SnapshotInstalled(st *chain.State) {
 	t.signal()
 	t.wg.Go(func() {
 		for _, p := range waiting {
-			if used, r, err := t.usedNonce(t.ctx, p.tx, st); used && t.ctx.Err() == nil {
+			if used, r, err := t.usedNonce(t.ctx, p.tx, st, p.unusedAt); used && t.ctx.Err() == nil {
 				t.mu.Lock()
 				t.finish(p, r, err)
 				t.mu.Unlock()

@@ -322,9 +322,10 @@ func (b *trackerFixture) LookUp(hash block.Hash) (api.Receipt, bool, block.Heigh
 	return api.Receipt{}, false, b.base, nil
 }
 
-func (b *trackerFixture) Receipt(_ context.Context, hash block.Hash) (api.Receipt, bool, error) {
+func (b *trackerFixture) ReceiptOfUsedNonce(_ context.Context, hash block.Hash, _ chain.AccountNonce, unusedAt block.Height,
+) (api.Receipt, bool, error) {
 	r, found, base, err := b.LookUp(hash)
-	if found || base <= 1 {
+	if found || base <= unusedAt+1 {
 		return r, found, err
 	}
 	return b.receipts(hash)

@@ -3,23 +3,16 @@ package repair
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
 
-// ErrHistoryUnavailable is returned when a lookup needs blocks or receipts that this node does not store, and the
-// members that might store them do not respond.
-var ErrHistoryUnavailable = errors.New(
-	"this node does not store the required history, and the nodes that may store it are not responding")
-
-// ErrReceiptGone is returned when no member has a receipt for the transaction, but no member has a complete set of
-// receipts either. The transaction may therefore have been executed (PROTOCOL T4).
-var ErrReceiptGone = errors.New("receipts for the oldest blocks are no longer available on any member")
+// ErrHistoryUnavailable is returned when a lookup needs history that no member serves at the moment, but that a member
+// may hold. That member is not responding, or has to finish a backfill first.
+var ErrHistoryUnavailable = errors.New("the required history is temporarily unavailable")
 
 // ErrEventsGone is returned when no member has the events of a block, so it is unknown whether the block emitted any.
 // The events have either been pruned or not yet been imported after a restore.
@@ -35,8 +28,11 @@ const (
 // Others looks up receipts and events on the other members or, from a replica, on the processors. See peerapi.Client.
 type Others interface {
 	IDs() []string
-	Receipt(ctx context.Context, id string, tx block.Hash) (peerapi.ReceiptAnswer, error)
+	Receipt(ctx context.Context, id string, q peerapi.ReceiptQuery) (peerapi.ReceiptAnswer, error)
 	Events(ctx context.Context, id string, h block.Height) (*block.Events, error)
+	// Extent returns the blocks that a peer stores. A replica's upstream also speaks for members that the replica
+	// cannot ask, so there Extent returns an error if one of them may hold block h.
+	Extent(ctx context.Context, id string, h block.Height) (peerapi.Extent, error)
 }
 
 // History looks up final blocks and receipts, falling back to the other members for data that this node lacks because
@@ -45,17 +41,20 @@ type Others interface {
 type History struct {
 	others   Others
 	repairer *Repairer
+	nonces   *recentNonces
 	slots    chan struct{}
 }
 
-// NewHistory returns a History that reads from r's store and falls back to others.
+// NewHistory returns a History that reads from r's store and falls back to others. r must already be connected.
 func NewHistory(others Others, r *Repairer) *History {
-	return &History{others: others, repairer: r, slots: make(chan struct{}, remoteSlots)}
+	return &History{
+		others: others, repairer: r, nonces: newRecentNonces(r.chain), slots: make(chan struct{}, remoteSlots),
+	}
 }
 
 // Final returns the final block at the given height. If the block is not stored locally, Final fetches it from a peer.
-// It returns [blockstore.ErrPruned] if no peer has the block either, and ErrHistoryUnavailable if a peer that might
-// have it does not respond.
+// It returns [blockstore.ErrPruned] if no peer has the block either, and ErrHistoryUnavailable if a peer or this
+// node may be able to serve it later.
 func (h *History) Final(ctx context.Context, height block.Height) (block.Final, error) {
 	f, err := h.repairer.Final(ctx, height)
 	if !errors.Is(err, blockstore.ErrPruned) || len(h.others.IDs()) == 0 {
@@ -70,7 +69,9 @@ func (h *History) Final(ctx context.Context, height block.Height) (block.Final, 
 	defer release()
 	f, err = h.repairer.blocks.Block(ctx, height)
 	if errors.Is(err, blockstore.ErrNotFound) {
-		return block.Final{}, blockstore.ErrPruned
+		if stored, ok := h.collectExtents(ctx, height); ok && height < stored.reachableFrom() {
+			return block.Final{}, blockstore.ErrPruned
+		}
 	}
 	if err != nil {
 		h.repairer.cfg.Logger.Debug().Err(err).Uint64("height", uint64(height)).
@@ -80,25 +81,11 @@ func (h *History) Final(ctx context.Context, height block.Height) (block.Final, 
 	return f, nil
 }
 
-// Receipt returns the receipt of a final transaction, or false if the transaction is definitely not in any final
-// block. It returns ErrHistoryUnavailable if this cannot be determined at the moment, and ErrReceiptGone if it can no
-// longer be determined at all.
-func (h *History) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
-	own := h.repairer.chain.Height()
-	rec, ok, base, err := h.LookUp(tx)
-	if ok || err != nil || base <= 1 {
-		return rec, ok, err
-	}
-	return h.askOthers(ctx, tx, own)
-}
-
 // Events returns the events of a final block, or nil if the block emitted none. It returns ErrEventsGone if no member
-// has the events, and ErrHistoryUnavailable if a member that might have them does not respond. The height may be above
-// this node's latest block, since the caller may have taken it from another member's receipt.
+// has the events, and ErrHistoryUnavailable if a member may be able to serve them later. The height may be above this
+// node's latest block, since the caller may have taken it from another member's receipt.
 func (h *History) Events(ctx context.Context, height block.Height) (*block.Events, error) {
-	e, err := h.repairer.chain.Events(height)
-	if !errors.Is(err, blockstore.ErrNoEvents) && !errors.Is(err, blockstore.ErrPruned) &&
-		!errors.Is(err, blockstore.ErrNotFinal) {
+	if e, err := h.repairer.chain.Events(height); !lacksEvents(err) {
 		return e, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
@@ -108,42 +95,71 @@ func (h *History) Events(ctx context.Context, height block.Height) (*block.Event
 		return nil, err
 	}
 	defer release()
-	unknown := false
+	if e, err := h.fetchEvents(ctx, height); !errors.Is(err, ErrEventsGone) {
+		return e, err
+	}
+	stored, ok := h.collectExtents(ctx, height)
+	switch {
+	case !ok || stored.awaitsLink(height):
+		return nil, ErrHistoryUnavailable
+	case height < stored.reachableFrom():
+		return nil, ErrEventsGone
+	}
+	// Some node serves the block. It may have linked a detached range since we asked for the events, so ask again.
+	if e, err := h.repairer.chain.Events(height); !lacksEvents(err) {
+		return e, err
+	}
+	return h.fetchEvents(ctx, height)
+}
+
+func lacksEvents(err error) bool {
+	return errors.Is(err, blockstore.ErrNoEvents) || errors.Is(err, blockstore.ErrPruned) ||
+		errors.Is(err, blockstore.ErrNotFinal)
+}
+
+// fetchEvents asks the other members in turn for a block's events. It returns ErrEventsGone if they all respond that
+// they do not serve them.
+func (h *History) fetchEvents(ctx context.Context, height block.Height) (*block.Events, error) {
+	failure := ErrEventsGone
 	for _, id := range h.others.IDs() {
 		e, err := h.others.Events(ctx, id, height)
 		if err == nil {
 			return e, nil
 		}
-		unknown = unknown || !errors.Is(err, blockstore.ErrNoEvents)
+		if !errors.Is(err, blockstore.ErrNoEvents) {
+			failure = ErrHistoryUnavailable
+		}
 		h.repairer.cfg.Logger.Debug().Err(err).Uint64("height", uint64(height)).Str("member", id).
 			Msg("failed to fetch events from member")
 	}
-	if unknown {
-		return nil, ErrHistoryUnavailable
-	}
-	return nil, ErrEventsGone
+	return nil, failure
 }
 
-// LookUp searches only this node's final blocks for a transaction. If the transaction is not found, it may still be in
-// a block below the returned base height.
-func (h *History) LookUp(tx block.Hash) (rec api.Receipt, ok bool, base block.Height, err error) {
+// extent returns the blocks that this node stores. Its base is at least 1.
+func (h *History) extent() peerapi.Extent {
 	store := h.repairer.cfg.Store
-	base = store.Base()
-	rec, ok, err = h.repairer.chain.Receipt(tx)
-	// Read the base again and use the higher value, because a snapshot install may have raised it, or a backfill
-	// lowered it, during the lookup.
-	return rec, ok, max(base, store.Base()), err
+	for {
+		height, base := h.repairer.chain.Height(), store.Base()
+		// If the base has moved, a range may have been linked or detached between the two reads.
+		if detached := store.Detached(); store.Base() == base {
+			return peerapi.Extent{Base: max(base, 1), Height: height, Detached: detached}
+		}
+	}
 }
 
-// Answer responds to another member's receipt query, using only this node's data.
-func (h *History) Answer(tx block.Hash) (peerapi.ReceiptAnswer, error) {
-	// Read the height first, because the lookup may miss blocks that become final while it runs.
-	height := h.repairer.chain.Height()
-	rec, ok, base, err := h.LookUp(tx)
-	if err != nil {
-		return peerapi.ReceiptAnswer{}, h.repairer.ClientError(err)
+// collectExtents returns the blocks that this node and all its peers store, for a lookup at the given height. It
+// returns false if a peer does not respond.
+func (h *History) collectExtents(ctx context.Context, height block.Height) (extents, bool) {
+	stored := extents{h.extent()}
+	for _, id := range h.others.IDs() {
+		e, err := h.others.Extent(ctx, id, height)
+		if err != nil {
+			h.repairer.cfg.Logger.Debug().Err(err).Str("member", id).Msg("failed to ask member which blocks it stores")
+			return nil, false
+		}
+		stored = append(stored, e)
 	}
-	return peerapi.ReceiptAnswer{Receipt: rec, Found: ok, Base: base, Height: max(height, rec.Height)}, nil
+	return stored, true
 }
 
 func (h *History) acquireSlot(ctx context.Context) (release func(), err error) {
@@ -153,49 +169,4 @@ func (h *History) acquireSlot(ctx context.Context) (release func(), err error) {
 	case <-ctx.Done():
 		return nil, ErrHistoryUnavailable
 	}
-}
-
-// askOthers queries all other members concurrently for a transaction's receipt. own is this node's final height from
-// before its local lookup.
-func (h *History) askOthers(ctx context.Context, tx block.Hash, own block.Height) (api.Receipt, bool, error) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
-	defer cancel()
-	release, err := h.acquireSlot(ctx)
-	if err != nil {
-		return api.Receipt{}, false, err
-	}
-	defer release()
-	type result struct {
-		peerapi.ReceiptAnswer
-		err error
-	}
-	others := h.others.IDs()
-	results := make(chan result, len(others))
-	for _, id := range others {
-		wg.Go(func() {
-			a, err := h.others.Receipt(ctx, id, tx)
-			results <- result{a, err}
-		})
-	}
-	unknown := false
-	for range others {
-		switch a := <-results; {
-		case a.err != nil:
-			h.repairer.cfg.Logger.Debug().Err(a.err).Stringer("tx", tx).Msg("failed to fetch receipt from member")
-			unknown = true
-		case a.Found:
-			return a.Receipt, true, nil
-		case a.Base <= 1 && a.Height >= own:
-			// This member has searched every block that is final on this node, so the transaction is in none of them.
-			return api.Receipt{}, false, nil
-		case a.Height < own:
-			unknown = true
-		}
-	}
-	if unknown {
-		return api.Receipt{}, false, ErrHistoryUnavailable
-	}
-	return api.Receipt{}, false, ErrReceiptGone
 }

@@ -14,11 +14,12 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
 
-// pruned returns a store that has only the blocks from base on.
+// pruned returns a member's store that has only the blocks from base on.
 func pruned(t *testing.T, blocks []*block.Block, base block.Height) *blockstore.Store {
 	t.Helper()
 	s := storetest.Open(t, vfs.NewMem())
 	storetest.WriteChain(t, s, blocks)
+	storetest.Write(t, s, blockstore.Batch{Synced: new(uint64(1))})
 	storetest.Prune(t, s, base)
 	return s
 }
@@ -30,27 +31,23 @@ func TestReceiptOfOthers(t *testing.T) {
 	s := pruned(t, blocks, 5)
 	tx, here := blocks[2].Txs[0].Hash(), blocks[6].Txs[0].Hash()
 	found := peerapi.ReceiptAnswer{
-		Found: true, Base: 1, Height: 8,
+		Found:   true,
 		Receipt: api.Receipt{Hash: tx, Height: 2, BlockHash: blocks[2].Hash()},
 	}
-	all, behind, cut := peerapi.ReceiptAnswer{Base: 1, Height: 8}, peerapi.ReceiptAnswer{Base: 1, Height: 7},
-		peerapi.ReceiptAnswer{Base: 4, Height: 9}
+	all, behind, cut := searched(1, 8), searched(1, 3), searched(4, 9)
 	for name, test := range map[string]struct {
-		answers map[string]peerapi.ReceiptAnswer // members without an entry do not respond
+		answers answers // members without an entry do not respond
 		want    bool
 		err     error
 	}{
-		"found":              {map[string]peerapi.ReceiptAnswer{"node2": cut, "node3": found}, true, nil},
-		"found by the last":  {map[string]peerapi.ReceiptAnswer{"node3": found}, true, nil},
-		"nowhere":            {map[string]peerapi.ReceiptAnswer{"node3": all}, false, nil},
-		"pruned everywhere":  {map[string]peerapi.ReceiptAnswer{"node2": cut, "node3": cut}, false, ErrReceiptGone},
-		"one does not reply": {map[string]peerapi.ReceiptAnswer{"node2": cut}, false, ErrHistoryUnavailable},
-		"one is behind": {
-			map[string]peerapi.ReceiptAnswer{"node2": cut, "node3": behind},
-			false,
-			ErrHistoryUnavailable,
-		},
-		"nobody replies": {nil, false, ErrHistoryUnavailable},
+		"found":               {answers{"node2": cut, "node3": found}, true, nil},
+		"found by the last":   {answers{"node3": found}, true, nil},
+		"nowhere":             {answers{"node3": all}, false, nil},
+		"pruned everywhere":   {answers{"node2": cut, "node3": cut}, false, ErrReceiptGone},
+		"one does not reply":  {answers{"node2": cut}, false, ErrHistoryUnavailable},
+		"searched in parts":   {answers{"node2": cut, "node3": behind}, false, nil},
+		"one is behind a gap": {answers{"node2": cut, "node3": searched(1, 2)}, false, ErrReceiptGone},
+		"nobody replies":      {nil, false, ErrHistoryUnavailable},
 	} {
 		h := NewHistory(&members{ids: []string{"node2", "node3"}, receipts: test.answers},
 			newFakeNode(s, blocks).repairer())
@@ -61,7 +58,7 @@ func TestReceiptOfOthers(t *testing.T) {
 		if rec, ok, err := h.Receipt(t.Context(), here); err != nil || !ok || rec.Height != 6 {
 			t.Errorf("%s: of this node: %+v, %v, %v", name, rec, ok, err)
 		}
-		if a, err := h.Answer(tx); err != nil || a.Found || a.Base != 5 || a.Height != 8 {
+		if a, err := h.Answer(t.Context(), peerapi.ReceiptQuery{Tx: tx}); err != nil || a.Found || a.Base != 5 || a.Height != 8 {
 			t.Errorf("%s: another member is told %+v, %v", name, a, err)
 		}
 	}
@@ -138,8 +135,9 @@ func TestEventsOfOthers(t *testing.T) {
 		w := newFakeNode(s, blocks)
 		w.events = func() (*block.Events, error) { return answer(test.own) }
 		h := NewHistory(&members{
-			ids:    []string{"node2", "node3"},
-			events: func(id string) (*block.Events, error) { return answer(test.answers[id]) },
+			ids:      []string{"node2", "node3"},
+			receipts: answers{"node2": searched(1, 2), "node3": searched(1, 2)},
+			events:   func(id string) (*block.Events, error) { return answer(test.answers[id]) },
 		}, w.repairer())
 		if got, err := h.Events(t.Context(), 1); got != test.want || !errors.Is(err, test.err) {
 			t.Errorf("%s: %+v %v", name, got, err)
@@ -150,13 +148,13 @@ func TestEventsOfOthers(t *testing.T) {
 // members simulates the other members. A member without an entry in receipts does not respond.
 type members struct {
 	ids      []string
-	receipts map[string]peerapi.ReceiptAnswer
+	receipts answers
 	events   func(id string) (*block.Events, error)
 }
 
 func (m *members) IDs() []string { return m.ids }
 
-func (m *members) Receipt(_ context.Context, id string, _ block.Hash) (peerapi.ReceiptAnswer, error) {
+func (m *members) Receipt(_ context.Context, id string, _ peerapi.ReceiptQuery) (peerapi.ReceiptAnswer, error) {
 	if a, ok := m.receipts[id]; ok {
 		return a, nil
 	}
@@ -165,4 +163,9 @@ func (m *members) Receipt(_ context.Context, id string, _ block.Hash) (peerapi.R
 
 func (m *members) Events(_ context.Context, id string, _ block.Height) (*block.Events, error) {
 	return m.events(id)
+}
+
+func (m *members) Extent(ctx context.Context, id string, _ block.Height) (peerapi.Extent, error) {
+	a, err := m.Receipt(ctx, id, peerapi.ReceiptQuery{})
+	return a.Extent, err
 }

@@ -458,8 +458,8 @@ func (r *Repairer) ClientError(err error) error {
 		return errDamaged()
 	case errors.Is(err, ErrHistoryUnavailable):
 		return unavailable(
-			"this node does not store the history that the request needs, and the nodes that may store it are " +
-				"not responding: try again, or use another node")
+			"the nodes that may store the history that the request needs are not responding, or are still " +
+				"backfilling: try again, or use another node")
 	}
 	return err
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
@@ -156,40 +155,4 @@ func decodeRejection(b []byte) (Rejection, error) {
 		d.Fail("invalid error kind %d or retryable flag %d", r.Err.Kind, retryable)
 	}
 	return r, d.End()
-}
-
-// ReceiptAnswer is a member's response to a receipt query. If Found is false, the transaction is not in any block from
-// Base to Height.
-type ReceiptAnswer struct {
-	Receipt api.Receipt
-	Found   bool
-	// Base is the lowest height for which the member stores receipts.
-	Base block.Height
-	// Height is the member's latest final height.
-	Height block.Height
-}
-
-func encodeReceipt(a ReceiptAnswer) []byte {
-	found := uint64(0)
-	if a.Found {
-		found = 1
-	}
-	r := &a.Receipt
-	return encode(found, uint64(a.Base), uint64(a.Height), uint64(r.Height), uint64(r.Index), r.BlockHash[:])
-}
-
-func decodeReceipt(b []byte, tx block.Hash) (a ReceiptAnswer, err error) {
-	d := newReader(b, 6)
-	found := d.Uint()
-	a.Found = found == 1
-	a.Base, a.Height = block.Height(d.Uint()), block.Height(d.Uint())
-	a.Receipt = api.Receipt{Hash: tx, Height: block.Height(d.Uint()), Index: uint32(min(d.Uint(), 1<<32-1))}
-	d.Fixed(a.Receipt.BlockHash[:])
-	if err := d.End(); err != nil {
-		return ReceiptAnswer{}, err
-	}
-	if found > 1 || a.Receipt.Height > a.Height {
-		return ReceiptAnswer{}, fmt.Errorf("%w: invalid receipt response", ErrMalformed)
-	}
-	return a, nil
 }

@@ -1,0 +1,112 @@
+package repair
+
+import (
+	"context"
+	"errors"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// nonceWindowBytes is the total size of the latest blocks that are searched for the transaction that used a nonce.
+const nonceWindowBytes = 64 << 20
+
+// recentNonces finds the transaction that consumed a nonce in the latest final blocks. Few requests need this, so it
+// reads blocks on demand instead of maintaining an index on the commit path. Any client can trigger a search, so it
+// caches what it has read. Final blocks never change, so neither pruning nor a snapshot install invalidates the cache.
+type recentNonces struct {
+	chain       Chain
+	windowBytes int
+
+	lock  chan struct{} // guards the fields below; a channel, so that a waiting request can time out
+	uses  map[chain.AccountNonce]nonceUse
+	spans []span // the blocks that have been read into uses, in ascending order
+	bytes int    // total size of those blocks
+}
+
+// nonceUse describes the transaction that consumed a nonce.
+type nonceUse struct {
+	height block.Height
+	tx     hashPrefix
+}
+
+// hashPrefix is the start of a transaction's hash, which is enough to prove that two transactions differ.
+type hashPrefix [8]byte
+
+// span is a range of blocks and their total size. It is empty if First is Last+1.
+type span struct {
+	blockstore.Range
+	bytes int
+}
+
+func newRecentNonces(c Chain) *recentNonces {
+	return &recentNonces{
+		chain: c, windowBytes: nonceWindowBytes, lock: make(chan struct{}, 1), uses: map[chain.AccountNonce]nonceUse{},
+	}
+}
+
+// find reads the blocks from tip downwards until it finds the nonce, or reaches base or the end of the window. If ctx
+// is canceled first, the next call continues the search.
+func (r *recentNonces) find(ctx context.Context, nonce chain.AccountNonce, base, tip block.Height,
+) (use nonceUse, found bool, err error) {
+	select {
+	case r.lock <- struct{}{}:
+		defer func() { <-r.lock }()
+	case <-ctx.Done():
+		return nonceUse{}, false, ctx.Err()
+	}
+	for ctx.Err() == nil {
+		if use, found := r.uses[nonce]; found {
+			return use, true, nil
+		}
+		latest := r.latestSpan(tip)
+		if latest.First <= base || latest.bytes >= r.windowBytes {
+			return nonceUse{}, false, nil
+		}
+		// Start over once most of the cache is outside the window. On average, each block is then read at most twice.
+		if r.bytes >= 2*r.windowBytes {
+			clear(r.uses)
+			r.spans, r.bytes = nil, 0
+			continue
+		}
+		if err := r.extend(latest); errors.Is(err, blockstore.ErrPruned) {
+			return nonceUse{}, false, nil
+		} else if err != nil {
+			return nonceUse{}, false, err
+		}
+	}
+	return nonceUse{}, false, ctx.Err()
+}
+
+// latestSpan returns the span that ends at or above tip. It creates the span if necessary, and merges adjacent spans
+// into it.
+func (r *recentNonces) latestSpan(tip block.Height) *span {
+	if len(r.spans) == 0 || r.spans[len(r.spans)-1].Last < tip {
+		r.spans = append(r.spans, span{Range: blockstore.Range{First: tip + 1, Last: tip}})
+	}
+	for i := len(r.spans) - 1; i > 0 && r.spans[i-1].Last+1 == r.spans[i].First; i-- {
+		r.spans[i-1].Last = r.spans[i].Last
+		r.spans[i-1].bytes += r.spans[i].bytes
+		r.spans = r.spans[:i]
+	}
+	return &r.spans[len(r.spans)-1]
+}
+
+// extend reads the block below s into the cache.
+func (r *recentNonces) extend(s *span) error {
+	f, err := r.chain.Final(s.First - 1)
+	if err != nil {
+		return err
+	}
+	s.First--
+	s.bytes += f.Block.Size()
+	r.bytes += f.Block.Size()
+	for _, tx := range f.Block.Txs {
+		if nonce, ok := chain.ConsumedNonce(tx); ok {
+			hash := tx.Hash()
+			r.uses[nonce] = nonceUse{height: s.First, tx: hashPrefix(hash[:])}
+		}
+	}
+	return nil
+}

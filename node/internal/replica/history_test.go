@@ -1,0 +1,63 @@
+package replica_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+)
+
+// TestUpstreamWithGap verifies that a replica distinguishes history that the processors have lost from history that
+// they are still backfilling.
+func TestUpstreamWithGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const lost, detached, base = 1, 2, 5
+		w := newCluster(t, 1)
+		status, err := w.Client().Status(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		status.Base, status.Height = base, base
+		url := w.serve(func(out http.ResponseWriter, r *http.Request) {
+			var body any = status
+			switch r.URL.Path {
+			case "/v1/status":
+			case "/v1/blocks/2":
+				out.WriteHeader(http.StatusServiceUnavailable)
+				body = map[string]api.ErrorDetail{"error": {Code: api.CodeUnavailable}}
+			default:
+				out.WriteHeader(http.StatusNotFound)
+				body = map[string]api.ErrorDetail{"error": {Code: api.CodeNotFound}}
+			}
+			_ = json.NewEncoder(out).Encode(body)
+		})
+		cfg := w.config("replica1")
+		cfg.Upstream = []string{url}
+		p := w.start(cfg).Processors()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if a, err := p.Receipt(ctx, url, peerapi.ReceiptQuery{Tx: block.Hash{1}}); err != nil || a.Base != base || !a.AskedPeers {
+			t.Errorf("unknown receipt: %+v, %v", a, err)
+		}
+		if _, err := p.Events(ctx, url, lost); !errors.Is(err, blockstore.ErrNoEvents) {
+			t.Errorf("lost events: %v", err)
+		}
+		if _, err := p.Events(ctx, url, base); err == nil || errors.Is(err, blockstore.ErrNoEvents) {
+			t.Errorf("events that the replica has not backfilled: %v", err)
+		}
+		if e, err := p.Extent(ctx, url, lost); err != nil || e.Base != base {
+			t.Errorf("lost block: %+v, %v", e, err)
+		}
+		if e, err := p.Extent(ctx, url, detached); err == nil {
+			t.Errorf("detached block: %+v", e)
+		}
+	})
+}
