@@ -164,12 +164,8 @@ func (n *Node) selfStatus() api.NodeReport {
 		API:          n.apiURL(),
 		CodeVersions: s.CodeVersions, ClockMs: n.clocks.OwnMs(), Version: n.cfg.Version, Problems: s.Problems,
 		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingDir, Stopping: n.stopping.Load(),
-		Fingerprints: n.base.Fingerprints,
+		StoredHistory: n.base.StoredHistory(), Fingerprints: n.base.Fingerprints,
 	}
-	if s.Height > 0 {
-		r.Base = max(s.Base, n.base.Backfill.Reached(), 1)
-	}
-	r.RetainsFrom, _ = n.finals.RetainFrom() // 1 on error, which is safe; the pruner reports the error
 	r.Backup = n.backups.Newest()
 	r.FreeBytes = n.health.FreeBytes()
 	r.LeadsLast = n.cfg.LeadLast

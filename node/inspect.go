@@ -110,6 +110,18 @@ func (n *Node) Pause(ctx context.Context, length time.Duration) (api.Paused, err
 	return p, cluster.ChangeRegister(ctx, n.raft, func(r *consensus.Register) { r.PausedUntil = p.Until })
 }
 
+// AcceptLoss implements server.Operator.
+func (n *Node) AcceptLoss(ctx context.Context) (api.HistoryLoss, error) {
+	loss, err := health.PermanentLoss(new(n.peerStatus.Collect(ctx)))
+	if err != nil {
+		return loss, api.Rejected(err.Error())
+	}
+	return loss, cluster.ChangeRegister(ctx, n.raft, func(r *consensus.Register) {
+		r.BlocksLostBelow = loss.BlocksBelow
+		r.EventsLostBelow = loss.EventsBelow
+	})
+}
+
 // Disable implements server.Operator.
 func (n *Node) Disable(ctx context.Context, req api.DisableRequest) (api.Disabled, error) {
 	// Unlike Pause, Disable waits for a leader instead of failing, because the faulty messages may be the very reason

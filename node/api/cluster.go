@@ -41,6 +41,11 @@ type Cluster struct {
 	RecoveredAt int64 `json:"recovered_at,omitempty"`
 	// Disabled lists the message types that operators have disabled.
 	Disabled []string `json:"disabled,omitempty"`
+	// History describes the blocks and events that the responding node stores. It is set only by replicas; members
+	// include it in their reports.
+	History StoredHistory `json:"history,omitzero"`
+	// AcceptedLoss is the missing history that an operator has accepted as permanently lost.
+	AcceptedLoss HistoryLoss `json:"accepted_loss,omitzero"`
 }
 
 // ClusterMember is one node of a [Cluster].
@@ -105,11 +110,7 @@ type NodeReport struct {
 	// shutting down.
 	Starting bool `json:"starting,omitempty"`
 	Stopping bool `json:"stopping,omitempty"`
-	// Base is the oldest height from which the node stores every block, or 0 if it stores none. Old blocks whose
-	// events the node is still fetching do not count.
-	Base block.Height `json:"base,omitempty"`
-	// RetainsFrom is the oldest height within the node's retention period.
-	RetainsFrom block.Height `json:"retains_from,omitempty"`
+	StoredHistory
 	// Backup is the latest backup that the node knows about.
 	Backup Backup `json:"backup,omitzero"`
 	// Speed contains the measurements used to move leadership away from slow nodes. It is zero while a health problem
@@ -122,6 +123,31 @@ type NodeReport struct {
 	// PendingRestart lists the changed config keys that take effect at the node's next restart. It also contains
 	// "program" if the node's executable has been replaced.
 	PendingRestart []string `json:"pending_restart,omitempty"`
+}
+
+// StoredHistory describes the blocks and events that a node stores, and how long it retains them.
+type StoredHistory struct {
+	// Base is the oldest height from which the node stores every block, or 0 if it stores none.
+	Base block.Height `json:"base,omitempty"`
+	// Detached lists the ranges of blocks below Base that the node kept when it installed snapshots, in ascending
+	// order. The node serves them only after it has backfilled the gap above them.
+	Detached []HeightRange `json:"detached,omitempty"`
+	// EventGaps lists the ranges of blocks whose events the node lacks, in ascending order.
+	EventGaps []HeightRange `json:"event_gaps,omitempty"`
+	// OldestEvents is the lowest height for which the node stores an event, or 0 if there is none.
+	OldestEvents block.Height `json:"oldest_events,omitempty"`
+	// RetainsFrom is the oldest height that may be within the node's retention period.
+	RetainsFrom block.Height `json:"retains_from,omitempty"`
+	// RetentionMs is the node's retention period in milliseconds, or 0 if it keeps all blocks.
+	RetentionMs int64 `json:"retention_ms,omitempty"`
+}
+
+// HistoryLoss identifies history within the retention period that no member stores.
+type HistoryLoss struct {
+	// BlocksBelow is the height that follows the latest missing block, or 0 if no block is missing.
+	BlocksBelow block.Height `json:"blocks_below,omitempty"`
+	// EventsBelow is the height that follows the latest stored block whose events are missing, or 0 if there is none.
+	EventsBelow block.Height `json:"events_below,omitempty"`
 }
 
 // Speed contains a node's recent performance measurements, in microseconds. A value of 0 means unknown.

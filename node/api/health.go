@@ -52,6 +52,7 @@ const (
 	ReasonBridge         Reason = "bridge"
 	ReasonBackup         Reason = "backup"
 	ReasonCertificate    Reason = "certificate"
+	ReasonHistoryMissing Reason = "history_missing"
 )
 
 // Problem describes a fault on one node, or a condition that the node is waiting for.

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"strings"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -11,12 +12,16 @@ import (
 // which is part of the cluster configuration. It is therefore stored on a majority of the disks, and known to every
 // later leader (R27).
 //
-// The encoding starts with two 8-byte big-endian integers: a change counter and PausedUntil. If any message types are
-// disabled, Version and the types follow, separated by zero bytes. The value is empty until the first change.
+// The encoding starts with four 8-byte big-endian integers: a change counter, PausedUntil, BlocksLostBelow and
+// EventsLostBelow. If any message types are disabled, Version and the types follow, separated by zero bytes. The value
+// is empty until the first change.
 type Register struct {
 	// PausedUntil is the time, in Unix milliseconds, until which the leader does not automatically admit, promote or
 	// demote members. Operators set it during maintenance (R16). It may be in the past.
 	PausedUntil int64
+	// BlocksLostBelow and EventsLostBelow identify the missing history that an operator has accepted as permanently
+	// lost, or are 0. Only health checks read them.
+	BlocksLostBelow, EventsLostBelow block.Height
 	// Disabled lists the message types that leaders must not execute while the chain runs Version.
 	Version  string
 	Disabled []string
@@ -24,7 +29,7 @@ type Register struct {
 	count uint64
 }
 
-const registerHeadBytes = 16
+const registerHeadBytes = 32
 
 // DecodeRegister decodes a value of the register.
 func DecodeRegister(value []byte) (r Register) {
@@ -33,6 +38,8 @@ func DecodeRegister(value []byte) (r Register) {
 	}
 	r.count = binary.BigEndian.Uint64(value)
 	r.PausedUntil = int64(binary.BigEndian.Uint64(value[8:]))
+	r.BlocksLostBelow = block.Height(binary.BigEndian.Uint64(value[16:]))
+	r.EventsLostBelow = block.Height(binary.BigEndian.Uint64(value[24:]))
 	if version, types, found := strings.Cut(string(value[registerHeadBytes:]), "\x00"); found {
 		r.Version = version
 		r.Disabled = strings.Split(types, "\x00")
@@ -52,6 +59,8 @@ func (r Register) DisabledIn(version string) []string {
 // decoded.
 func (r Register) Request() []byte {
 	value := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, r.count+1), uint64(r.PausedUntil))
+	value = binary.BigEndian.AppendUint64(value, uint64(r.BlocksLostBelow))
+	value = binary.BigEndian.AppendUint64(value, uint64(r.EventsLostBelow))
 	if len(r.Disabled) == 0 {
 		return value
 	}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -38,7 +39,8 @@ type trouble struct {
 }
 
 func troubles() []trouble {
-	return slices.Concat(troublesOfMembers(), troublesOfNetworks(), troublesOfMachines(), troublesOfPrograms())
+	return slices.Concat(troublesOfMembers(), troublesOfNetworks(), troublesOfMachines(), troublesOfPrograms(),
+		troublesOfHistory())
 }
 
 func troublesOfMembers() []trouble {
@@ -131,6 +133,38 @@ func restoreReplacedDirectory(p *testCluster, m *machine) {
 	p.shutDown(m)
 	m.restore(data, meta)
 	m.start()
+}
+
+func troublesOfHistory() []trouble {
+	var backup []byte
+	restore := func(p *testCluster, on []*machine) { backup = p.restoreWithoutHistory(on[0], on[1], on[2]) }
+	return []trouble{
+		{
+			api.ReasonHistoryMissing, "`baton block import`",
+			[]extent{allNodes},
+			restore,
+			func(p *testCluster, on []*machine) {
+				if _, err := on[0].node().ImportHistory(p.t.Context(), bytes.NewReader(backup)); err != nil {
+					p.problem("import: %v", err)
+				}
+			},
+		},
+		{
+			api.ReasonHistoryMissing, "`baton block accept-loss`",
+			[]extent{allNodes},
+			restore,
+			func(p *testCluster, on []*machine) {
+				if _, err := on[1].node().AcceptLoss(p.t.Context()); err != nil {
+					p.problem("accept the loss: %v", err)
+				}
+				each(func(_ *testCluster, m *machine) { m.kill(true) })(p, on)
+				p.answering(on...)
+				if p.until(20*time.Second, func() bool { return p.advises("accept-loss") }) {
+					p.problem("the warning has returned after a power cut")
+				}
+			},
+		},
+	}
 }
 
 func troublesOfNetworks() []trouble {
@@ -424,7 +458,8 @@ func (p *testCluster) followAdvice(tr trouble, on []*machine) {
 	healthy := func() bool {
 		all := p.verdicts()
 		return len(all) == len(p.all()) &&
-			!slices.ContainsFunc(all, func(v api.Verdict) bool { return !strings.HasPrefix(v.Text, "OK: 3 of 3") })
+			!slices.ContainsFunc(all, func(v api.Verdict) bool { return !strings.HasPrefix(v.Text, "OK: 3 of 3") }) &&
+			!p.advises(tr.next)
 	}
 	if !p.until(2*recoveryLimit, healthy) {
 		p.problem("the advice has not helped: %+v", p.verdicts())

@@ -57,14 +57,14 @@ func (b *syncBench) gap(ctx context.Context, s *system) error {
 	_ = launch.Sleep(ctx, 2*time.Second) // until then, the node may still report its history from before the snapshot
 	if _, err := c.await(ctx, "have all blocks and events", func(api.Status) (bool, error) {
 		type member struct {
-			ID         string
-			Base       uint64
-			EventsBase uint64 `json:"events_base"` // older binaries (--before) include it in Base
+			ID        string
+			Base      uint64
+			EventGaps []api.HeightRange `json:"event_gaps"` // older binaries (--before) include them in Base
 		}
 		var cluster struct{ Members []member }
 		err := c.node.GetJSON(ctx, requestTimeout, "/v1/cluster", &cluster)
 		return slices.ContainsFunc(cluster.Members, func(m member) bool {
-			return m.ID == c.node.ID && max(m.Base, m.EventsBase) <= 1
+			return m.ID == c.node.ID && m.Base <= 1 && len(m.EventGaps) == 0
 		}), err
 	}); err != nil {
 		return err

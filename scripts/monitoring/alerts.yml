@@ -53,6 +53,14 @@ groups:
             Final blocks may have been lost. Stop the clients, then start the nodes that still have their data, or
             follow RECOVERY.md.
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonheightfell"
+      - alert: BatonHistoryMissing
+        expr: max by (job) (baton_health{reason="history_missing"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No member of {{ $labels.job }} stores some blocks or events within the retention period"
+          description: "Run `baton status` to see which blocks are missing, and import them from a backup."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonhistorymissing"
 
       # A node needs an operator's attention.
       - alert: BatonNodeFault

@@ -275,7 +275,8 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			"restore`. start then refuses if this node, or any node that responds, still has the directories of\n" +
 			"an old cluster.\n\n" +
 			"--from adds the blocks from another source: the data directory of a stopped node or replica, or a\n" +
-			"file written by `baton block export`.",
+			"file written by `baton block export`. To keep the outage short, start may skip a directory's old\n" +
+			"blocks. Keep that directory, and import them afterwards if `baton status` reports them as missing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			files, cfg, err := decision.open(p)
 			if err != nil {
@@ -314,7 +315,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			}
 			return output.Result(cmd, asJSON, formation, "%sThis report is in %s.\n"+
 				"Start this node now. `%s status` then shows which machines must join before clients are "+
-				"served.\n", formation, cfg.ReportFile(), p.Program)
+				"served.\n%s", formation, cfg.ReportFile(), p.Program, keepSourcesText(o.Sources))
 		},
 	}
 	decision.add(cmd)
@@ -326,6 +327,18 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 		"safety checks to override, as named in their error messages: listener, key, stale, tail")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
+}
+
+// keepSourcesText tells the operator to keep the data directories among the sources. A recovery copies only what it
+// needs to continue the chain, because copying a long history would prolong the outage by days.
+func keepSourcesText(sources []recovery.Source) (text string) {
+	for _, s := range sources {
+		if s.Directory != nil {
+			text += "Keep " + s.Name + ": its old blocks may not have been copied. See \"Missing history\" in " +
+				"TROUBLESHOOTING.md.\n"
+		}
+	}
+	return text
 }
 
 // parseForce parses the --force values of `recover start`.

@@ -30,6 +30,7 @@ func crashedDir(t *testing.T, host string) (conf, data, crashed string) {
 	}
 	clitest.MustHave(t, refused(t, "recover", "start", "--config", conf, "--chain-id", "mine"), "stop the node")
 	clitest.MustHave(t, refused(t, "recover", "keep", "--config", conf, "--chain-id", "mine"), "nothing to decide")
+	clitest.MustHave(t, refused(t, "block", "accept-loss", "--config", conf), "no history")
 	clitest.MustHave(t, good(t, "recover", "show", "--config", conf), "node1, running", "durable height  3",
 		"led by node1")
 	node.wait(t)

@@ -1,6 +1,8 @@
 package command
 
 import (
+	"cmp"
+
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/cmd/cli/internal/operator"
@@ -18,19 +20,24 @@ func newReinitCmd(p *Program) *cobra.Command {
 		Long: "Use reinit if a node's data directory is corrupt or a stale copy. It checks that the other members\n" +
 			"have a leader, a working majority and all blocks without this node, and then moves the data\n" +
 			"directory aside. On its next start, the node fetches the chain from its peers and regains its\n" +
-			"vote.",
+			"vote.\n\n" +
+			"On a replica, or a node that a recovery has invited, reinit proceeds even if the members lack some\n" +
+			"of its blocks. It then tells you to keep the old directory, and refuses --delete.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			dir, kept, err := admin.Reinit(cmd.Context(), opts)
+			res, err := admin.Reinit(cmd.Context(), opts)
 			switch {
 			case err != nil:
 				return err
 			case admin.asJSON:
-				return output.JSON(cmd, map[string]string{"data_dir": dir, "old_dir": kept})
-			case kept == "":
-				return output.Text(cmd, "%s is empty: start the node\n", dir)
+				return output.JSON(cmd, res)
+			case res.OldDir == "":
+				return output.Text(cmd, "%s is empty: start the node\n", res.DataDir)
+			case res.Unique != "" || opts.Force:
+				return output.Text(cmd, "%s is empty: start the node. Keep %s, which may contain the last copy of %s\n",
+					res.DataDir, res.OldDir, cmp.Or(res.Unique, "some blocks"))
 			}
-			return output.Text(cmd, "%s is empty: start the node. Once it has caught up, delete %s, unless it "+
-				"contains blocks that were lost in a recovery\n", dir, kept)
+			return output.Text(cmd, "%s is empty: start the node. Once it has caught up and finished backfilling, "+
+				"delete %s, unless it contains blocks that were lost in a recovery\n", res.DataDir, res.OldDir)
 		},
 	}
 	admin.add(cmd, p)

@@ -97,7 +97,7 @@ func newRoot(p *Program) *cobra.Command {
 			newConfigSetCmd(p)),
 		flagset.Group("token", "Create tokens for the API", newTokenIssueCmd()),
 		flagset.Group("block", "Show, verify, export and import blocks", newBlockShowCmd(p), newBlockVerifyCmd(p),
-			newBlockExportCmd(p), newBlockImportCmd(p)),
+			newBlockExportCmd(p), newBlockImportCmd(p), newBlockAcceptLossCmd(p)),
 		flagset.Group("leader", "Transfer leadership", newLeaderTransferCmd(p)),
 		flagset.Group("member", "List or change the members of the cluster", newMemberListCmd(p),
 			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p),

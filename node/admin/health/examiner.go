@@ -150,6 +150,10 @@ func (e *Examiner) Examine(f *Facts, now time.Time) []api.Problem {
 	if f.AwaitedVoters > 0 {
 		problems = append(problems, recovering(f.Cluster, f.AwaitedVoters))
 	}
+	// Wait for the other members' reports, which are incomplete just after a restart or a snapshot install.
+	if p, missing := missingHistory(f.Cluster); e.held("history", missing, 2*reportLasts, now) {
+		problems = append(problems, p)
+	}
 	if p, waits := e.wait(f, now); waits {
 		problems = append(problems, p)
 	}

@@ -275,6 +275,14 @@ var kinds = []kind{
 		advice: "Wait until the node has caught up. The sync field of /v1/status shows the progress.",
 	},
 	{
+		reason: api.ReasonHistoryMissing,
+		cause: "For 10 s, no responding member has stored some of the blocks or events within the retention period, " +
+			"so clients cannot look up their receipts. This does not change the verdict.",
+		advice: "Start any member that is down, or import the missing blocks with `baton block import`. If no copy " +
+			"survives, run `baton block accept-loss`.",
+		guide: "TROUBLESHOOTING.md#missing-history",
+	},
+	{
 		reason: api.ReasonKilled,
 		cause: "Within the last 10 minutes, the node's process was killed by a signal, for example from the " +
 			"kernel's OOM killer, and was restarted. This does not change the verdict.",

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 )
 
@@ -171,6 +170,7 @@ func Judge(c *api.Cluster) api.Verdict {
 	case len(v.Empty) == 0:
 		out.Level = api.LevelOK
 		out.Text = "OK: " + v.String()
+		out.Next = reportedLoss(c).Next
 		return out
 	}
 	out.Level = api.LevelWarning
@@ -275,6 +275,7 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 	if !slices.ContainsFunc(all, func(m api.ClusterMember) bool { return m.ID == c.Node }) {
 		self := api.ClusterMember{ID: c.Node, Voter: true, NodeReport: api.NodeReport{Problems: c.Problems}}
 		self.PendingRestart = c.PendingRestart
+		self.StoredHistory = c.History
 		all = append(slices.Clip(all), self) // c.Node is not a member, as is the case for a replica
 	}
 	var facts []string
@@ -297,6 +298,7 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 			}, p.Reason)
 			switch {
 			case !Fresh(m):
+			case p.Reason == api.ReasonHistoryMissing: // all members report it, so it is added only once below
 			case p.Reason == api.ReasonKilled: // usually the operator's doing, so it does not affect the verdict
 				facts = append(facts, about(m, p).Text)
 			case !waits || c.Leader != "" && m.Leader == "":
@@ -310,6 +312,10 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 	for _, p := range problems {
 		notes = append(notes, p.Text)
 	}
+	if p := reportedLoss(c); p.Text != "" {
+		notes = append(notes, p.Text)
+	}
+	facts = append(facts, backfillNotes(c, all)...)
 	facts = append(facts, pendingRestarts(all)...)
 	for _, id := range c.Invited {
 		facts = append(facts, id+" is invited, but has not joined yet")
@@ -329,6 +335,17 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 		facts = append(facts, text)
 	}
 	return append(notes, facts...), problems
+}
+
+// reportedLoss returns the first member's report of missing history, or the zero value if there is none. It does not
+// change the verdict's level: scripts wait for OK between their steps, and a restore imports the old blocks only then.
+func reportedLoss(c *api.Cluster) api.Problem {
+	for _, m := range c.Members {
+		if p, found := Find(m.Problems, api.ReasonHistoryMissing); found && Fresh(m) {
+			return p
+		}
+	}
+	return api.Problem{}
 }
 
 // pendingRestarts returns a note for each member that needs a restart. These notes do not change the verdict, because
@@ -401,34 +418,6 @@ func MayLoseData(c *api.Cluster, id string) error { return mayLose(c, id, c.Quor
 // MayRemove is like MayLoseData, but for a member that stops being a voter, which can reduce the size of the majority.
 func MayRemove(c *api.Cluster, id string) error {
 	return mayLose(c, id, (CountVoters(c).All-1)/2+1, api.ReasonDamaged)
-}
-
-// MayLoseBlocks returns an error if, according to its last report, member id stores old blocks that no other live
-// member stores but that some member wants to retain. Blocks that no machine stores, for example after a restore from
-// a state, do not cause an error.
-func MayLoseBlocks(c *api.Cluster, id string) error {
-	var own block.Height
-	var bases, wanted []block.Height // of the other live members
-	for _, m := range c.Members {
-		switch {
-		case m.ID == id:
-			own = m.Base
-		case m.Alive && m.Base > 0: // an unresponsive member may never return
-			bases = append(bases, m.Base)
-			wanted = append(wanted, m.RetainsFrom)
-		}
-	}
-	if own == 0 || len(bases) == 0 {
-		return nil
-	}
-	// Ignore blocks that no member wants to retain. The others keep pruning after a member has died, so its last
-	// reported base soon becomes the lowest in any case.
-	from := max(own, slices.Min(wanted))
-	if below := slices.Min(bases); from < below {
-		return fmt.Errorf("only %s stores blocks %d to %d: keep it running until another member has fetched them", id,
-			from, below-1)
-	}
-	return nil
 }
 
 // mayLose returns nil if at least quorum voters would still be working without member id. A problem whose reason is

@@ -70,6 +70,7 @@ type Base struct {
 	services  []Service
 
 	pendingRestart atomic.Pointer[[]string]
+	historySample  atomic.Pointer[historySample]
 
 	cfg   *Config
 	files Files
@@ -224,6 +225,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 		Store: b.Store, Chain: final, Signers: final, Cluster: b, Repairer: b.Repairer,
 		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), Logger: b.Logger("sync"),
 	})
+	b.sampleHistory()
 	b.registerMetrics()
 	if b.server, err = server.New(cfg.apiConfig(), head.Node, b.Executor, b.Logger("api")); err != nil {
 		return fmt.Errorf("api: %w", err)
@@ -302,7 +304,7 @@ func (b *Base) Go(tasks ...func(context.Context)) {
 // the services stop as soon as ctx is canceled, so that a bridge submitter does not start a payment while the node is
 // shutting down.
 func (b *Base) StartTasks(ctx context.Context) {
-	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, b.monitor)
+	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, b.watchHistory, b.monitor)
 	for _, s := range b.services {
 		b.Go(func(task context.Context) {
 			task, cancel := context.WithCancel(task)

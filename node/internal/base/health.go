@@ -143,6 +143,9 @@ func (b *Base) collectHealth(s Samples) {
 	s.Gauge("failures_tolerated",
 		"How many more voters can fail without losing the majority. Negative if the majority is already lost.",
 		float64(voters.Spare()))
+	s.Gauge("backfill_remaining_blocks",
+		"Old blocks that this node has yet to fetch from the members, including blocks that lack only their events.",
+		float64(health.BackfillRemaining(&c, b.StoredHistory())))
 	s.Gauge("paused", "1 while an operator has paused automatic membership changes.", Truth(c.PausedUntil > 0))
 	if valid, ok := b.server.CertificateValidity(); ok {
 		s.Gauge("certificate_expiry_timestamp_seconds", "Unix time at which the TLS certificate of the API expires.",

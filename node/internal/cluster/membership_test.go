@@ -105,7 +105,7 @@ type bases []block.Height
 
 func (b bases) Cluster() (c api.Cluster) {
 	for i, base := range b {
-		report := api.NodeReport{Base: base, RetainsFrom: 1}
+		report := api.NodeReport{Height: 100, StoredHistory: api.StoredHistory{Base: base, RetainsFrom: 1}}
 		c.Members = append(c.Members, api.ClusterMember{Alive: true, ID: fmt.Sprint("node", i+1), NodeReport: report})
 	}
 	return c

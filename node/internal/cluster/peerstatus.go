@@ -250,7 +250,9 @@ func (p *PeerStatus) Cluster() api.Cluster {
 	if until := consensus.PausedUntil(p.cfg.Election.Status().Cfg); until > self.ClockMs {
 		out.PausedUntil = until
 	}
-	out.Disabled = consensus.DecodeRegister(p.cfg.Election.Status().Cfg.Register).DisabledIn(s.ChainVersion)
+	register := consensus.DecodeRegister(p.cfg.Election.Status().Cfg.Register)
+	out.Disabled = register.DisabledIn(s.ChainVersion)
+	out.AcceptedLoss = api.HistoryLoss{BlocksBelow: register.BlocksLostBelow, EventsBelow: register.EventsLostBelow}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// Compute each lag from the two nodes' heights at the moment the response arrived. Comparing with the current

@@ -225,6 +225,7 @@ func (r *Replica) Cluster() api.Cluster {
 	}
 	out.Problems = r.base.Monitor.Problems()
 	out.PendingRestart = r.base.PendingRestart()
+	out.History = r.base.StoredHistory()
 	out.Verdict = health.Judge(&out)
 	return out
 }

@@ -47,6 +47,7 @@ func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 		{method: http.MethodGet, path: "/inspect/{topic}", handle: a.getInspection},
 		{method: http.MethodPost, path: "/pause", pool: one, handle: a.postPause},
 		{method: http.MethodPost, path: "/disabled", pool: one, handle: a.postDisabled},
+		{method: http.MethodPost, path: "/history/accept-loss", pool: one, handle: a.postAcceptLoss},
 		{method: http.MethodPost, path: "/bootstrap", pool: one, handle: a.postBootstrap},
 		{method: http.MethodPost, path: "/reload", pool: one, handle: a.postReload},
 		{method: http.MethodGet, path: "/keys", handle: a.getKeys},

@@ -22,6 +22,9 @@ type Operator interface {
 	// Disable changes the set of disabled message types. Like Pause, it may be called on any node, and returns once a
 	// majority has stored the change.
 	Disable(ctx context.Context, req api.DisableRequest) (api.Disabled, error)
+	// AcceptLoss records that the history that no member currently stores is permanently lost, which clears the
+	// warning about it. Like Pause, it may be called on any node, and returns once a majority has stored the change.
+	AcceptLoss(ctx context.Context) (api.HistoryLoss, error)
 	// Bootstrap allows a new chain to start for the first time. It may be called on any node. If the request is
 	// rejected, an [*api.Error] gives the reason.
 	Bootstrap(ctx context.Context) error
@@ -77,6 +80,18 @@ func (a *Admin) postDisabled(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	disabled, err := o.Disable(ctx, req)
 	return a.router.reply(w, disabled, err)
+}
+
+// postAcceptLoss handles POST /history/accept-loss.
+func (a *Admin) postAcceptLoss(w http.ResponseWriter, r *http.Request) error {
+	o, err := a.operator()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	defer cancel()
+	loss, err := o.AcceptLoss(ctx)
+	return a.router.reply(w, loss, err)
 }
 
 // postBootstrap handles POST /bootstrap.

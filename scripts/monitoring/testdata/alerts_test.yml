@@ -88,6 +88,21 @@ tests:
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#disk_full"
   - interval: 1m
     input_series:
+      - {series: 'baton_health{job="baton", instance="a", reason="history_missing"}', values: '1x9 0x9'}
+      - {series: 'baton_health{job="baton", instance="b", reason="history_missing"}', values: '1x9 0x9'}
+    alert_rule_test:
+      - {alertname: BatonHistoryMissing, eval_time: 4m}
+      - alertname: BatonHistoryMissing
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: warning}
+            exp_annotations:
+              summary: "No member of baton stores some blocks or events within the retention period"
+              description: "Run `baton status` to see which blocks are missing, and import them from a backup."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonhistorymissing"
+      - {alertname: BatonHistoryMissing, eval_time: 11m}
+  - interval: 1m
+    input_series:
       - {series: 'baton_health{job="baton", instance="a", reason="udp_lost"}', values: '1x30'}
     alert_rule_test:
       - {alertname: BatonNodeProblem, eval_time: 4m}

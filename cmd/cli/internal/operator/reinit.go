@@ -13,10 +13,12 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
 )
 
 // ReinitOptions are the options of [Node.Reinit].
@@ -27,40 +29,132 @@ type ReinitOptions struct {
 	Delete bool
 }
 
+// ReinitResult is the result of [Node.Reinit].
+type ReinitResult struct {
+	DataDir string `json:"data_dir"`
+	// OldDir is the path to which the old directory was moved, or "" if its contents were deleted.
+	OldDir string `json:"old_dir"`
+	// Unique describes the history of which OldDir may contain the last copy, or is "" if none was found.
+	Unique string `json:"unique,omitempty"`
+}
+
 // Reinit gives a stopped node an empty data directory, so that it fetches the chain from its peers on its next start.
-// It first checks that the other members have a leader, a majority and all blocks without this node. It returns the
-// path of the data directory, and the path that the old one was moved to ("" with opts.Delete).
-func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (dir, kept string, err error) {
+// On a member, it first checks that the others have a leader, a majority and all history without this node.
+//
+// The members cannot fetch history from a replica, or from a node that a recovery has invited, so waiting would not
+// help. If such a node may hold the last copy of some history, Reinit moves its directory aside and reports that, but
+// refuses to delete it.
+func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult, err error) {
 	cfg, err := n.Binary.Load(n.ConfigFile)
 	if err != nil {
-		return "", "", err
+		return res, err
 	}
-	dir, err = filepath.EvalSymlinks(cfg.Paths().DataDir)
+	res.DataDir, err = filepath.EvalSymlinks(cfg.Paths().DataDir)
 	if err != nil {
-		return "", "", fmt.Errorf("data_dir: %w; if the directory does not exist, just start the node", err)
+		return res, fmt.Errorf("data_dir: %w; if the directory does not exist, just start the node", err)
 	}
-	lock, err := lockStopped(ctx, dir)
+	var own localHistory
+	if !opts.Force {
+		own = readLocalHistory(cfg) // needs the directory's lock, so it must precede lockStopped
+	}
+	lock, err := lockStopped(ctx, res.DataDir)
 	if err != nil {
-		return "", "", err
+		return res, err
 	}
 	defer lock.Close() //nolint:errcheck // only a lock
-	if !opts.Force && !cfg.Replica() {
-		if err := n.checkDataUnneeded(ctx, cfg.ID); err != nil {
-			return "", "", err
+	switch {
+	case opts.Force:
+	case cfg.Replica():
+		res.Unique = n.uniqueOnReplica(ctx, own)
+	default:
+		if res.Unique, err = n.checkDataUnneeded(ctx, own); err != nil {
+			return res, err
 		}
+	}
+	if res.Unique != "" && opts.Delete {
+		return res, fmt.Errorf("kept the data directory, because it may contain the last copy of %s: copy its "+
+			"contents elsewhere, and add --force", res.Unique)
 	}
 	precious := append(cfg.Files(), cfg.Paths().MetaDir, n.ConfigFile)
 	// Protect the SQL index too. It may contain blocks that all nodes have pruned, and payments that have not yet been
 	// delivered to a webhook.
 	index, err := cfg.SQLiteFile()
 	if err != nil {
-		return "", "", fmt.Errorf("kept the data directory, because it may contain the index: %w", err)
+		return res, fmt.Errorf("kept the data directory, because it may contain the index: %w", err)
 	}
 	if _, err := os.Stat(index); err == nil {
 		precious = append(precious, index)
 	}
-	kept, err = emptyDir(dir, opts.Delete, precious...)
-	return dir, kept, err
+	res.OldDir, err = emptyDir(res.DataDir, opts.Delete, precious...)
+	return res, err
+}
+
+// localHistory is the history in the data directory of a stopped node.
+type localHistory struct {
+	id         string
+	stored     api.StoredHistory
+	height     block.Height // 0 if the directory contains no blocks
+	unreadable bool         // stored contains only the retention period, and height is unknown
+}
+
+// readLocalHistory reads a stopped node's history from its data directory, and its retention period from cfg. The
+// members may have an outdated report from this node, or none at all.
+func readLocalHistory(cfg *config.Config) localHistory {
+	own := localHistory{id: cfg.ID}
+	r, err := blockstore.OpenReader(nil, cfg.Paths().DataDir)
+	if err == nil {
+		defer r.Close() //nolint:errcheck // only read from
+		own.height = r.Committed().Height
+		own.stored = health.NewStoredHistory(r.Inventory())
+		own.stored.OldestEvents, err = r.OldestEvents()
+	}
+	own.unreadable = err != nil && !blockstore.LacksDatabase(cfg.Paths().DataDir)
+	own.stored.RetentionMs = cfg.Retention.Period.Std().Milliseconds()
+	return own
+}
+
+// unique describes the part of the history that no other member of c stores, or returns "" if there is none.
+func (h localHistory) unique(c *api.Cluster) string {
+	stored, height := h.stored, h.height
+	if h.unreadable {
+		stored, height = health.UnknownHistory(c), c.Height
+		if m, found := MemberOf(c, h.id); found && m.HeardMs >= 0 {
+			stored = m.StoredHistory
+		}
+		stored.RetentionMs = h.stored.RetentionMs
+	}
+	return health.UniqueHistory(c, h.id, stored, height)
+}
+
+// uniqueOnReplica describes the history of a stopped replica that its processors are not known to store.
+func (n *Node) uniqueOnReplica(ctx context.Context, own localHistory) string {
+	if own.height == 0 && !own.unreadable {
+		return ""
+	}
+	c, err := n.upstreamStatus(ctx)
+	if err != nil {
+		return fmt.Sprintf("its blocks (cannot query the processors: %s)", admin.OneLine(err))
+	}
+	return own.unique(c)
+}
+
+// upstreamStatus returns the view of the cluster from the first of a replica's processors that responds.
+func (n *Node) upstreamStatus(ctx context.Context) (*api.Cluster, error) {
+	files, err := n.Binary.Open(n.ConfigFile)
+	if err != nil {
+		return nil, err
+	}
+	c, err := client.New(files.Config.Upstream, client.Options{Token: files.Token})
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	for answer := range askInTurn(ctx, c, n.Timeout) {
+		if err = answer.err; err == nil {
+			return &answer.report.Cluster, nil
+		}
+	}
+	return nil, err
 }
 
 // lockStopped locks the data directory of a stopped node, so that the node cannot start while we work on it.
@@ -77,24 +171,45 @@ func lockStopped(ctx context.Context, dir string) (lock io.Closer, err error) {
 	return lock, nil
 }
 
-// checkDataUnneeded returns an error with advice unless the cluster can do without the data of the member id.
-func (n *Node) checkDataUnneeded(ctx context.Context, id string) error {
-	_, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error { return mayBeginAgain(c, id) })
+// checkDataUnneeded returns an error with advice unless the cluster can do without a processor's data. If the processor
+// is only invited, checkDataUnneeded returns a description of the history that the members lack.
+func (n *Node) checkDataUnneeded(ctx context.Context, own localHistory) (unique string, err error) {
+	_, err = n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error {
+		unique, err = own.mayReinit(c)
+		return err
+	})
 	switch {
+	case errors.Is(err, errLastCopy):
+		return "", fmt.Errorf("kept the data directory, because %w of %s: run the node until another member has "+
+			"fetched them, or use --force if they may be lost", err, unique)
 	case errors.Is(err, errPaused):
-		return fmt.Errorf("kept the data directory: %w", err)
+		return "", fmt.Errorf("kept the data directory: %w", err)
 	case err != nil:
-		return fmt.Errorf("kept the data directory, because the cluster may need it: %w; if the majority is lost, "+
-			"use `%s recover`; use --force only if the data is worthless", err, n.Binary.Name)
+		return "", fmt.Errorf("kept the data directory, because the cluster may need it: %w; if the majority is "+
+			"lost, use `%s recover`; use --force only if the data is worthless", err, n.Binary.Name)
 	}
-	return nil
+	return unique, nil
 }
+
+// mayReinit performs the checks of checkDataUnneeded on one view of the cluster.
+func (h localHistory) mayReinit(c *api.Cluster) (unique string, err error) {
+	if err := mayBeginAgain(c, h.id); err != nil {
+		return "", err
+	}
+	if unique = h.unique(c); unique != "" && !slices.Contains(c.Invited, h.id) {
+		return unique, errLastCopy
+	}
+	return unique, nil
+}
+
+// errLastCopy is returned when a member's data directory contains history that the other members lack.
+var errLastCopy = errors.New("it may contain the last copy")
 
 // errPaused is returned when a member could not rejoin with an empty data directory because membership changes are
 // paused.
 var errPaused = errors.New("no node can join during the pause")
 
-// mayBeginAgain returns nil if the cluster can do without the data of member id, and the member would be able to
+// mayBeginAgain returns nil if the cluster can do without the vote of member id, and the member would be able to
 // rejoin with an empty data directory.
 func mayBeginAgain(c *api.Cluster, id string) error {
 	if c.Leader != "" && slices.Contains(c.Invited, id) {
@@ -110,7 +225,7 @@ func mayBeginAgain(c *api.Cluster, id string) error {
 	case c.PausedUntil > 0:
 		return fmt.Errorf("%w, until %s: resume first", errPaused, health.Date(c.PausedUntil))
 	}
-	return health.MayLoseBlocks(c, id)
+	return nil
 }
 
 // emptyDir moves dir aside and creates an empty directory in its place, and returns the new path of the old directory.

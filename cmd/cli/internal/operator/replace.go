@@ -75,12 +75,20 @@ func mayReplace(c *api.Cluster, next config.NewNode, force bool) error {
 		}
 		return fmt.Errorf("%w; use --force if the chain may stall until %s runs with its new files", needed, m.ID)
 	}
-	healthy := m.Alive && health.Fresh(m) && m.Ready && !m.Stopping && len(m.Problems) == 0
+	// Every member reports missing history, so it says nothing about this machine.
+	faulty := slices.ContainsFunc(m.Problems, func(p api.Problem) bool { return p.Reason != api.ReasonHistoryMissing })
+	healthy := m.Alive && health.Fresh(m) && m.Ready && !m.Stopping && !faulty
 	if healthy && next.Host != "" && !force {
 		return fmt.Errorf("%s is running and healthy: check --id; stop that node first, or use --force to lock it "+
 			"out immediately. For a new key on the same machine, leave out --host", health.Name(m.ID, m.Addr))
 	}
-	return mayBeginAgain(c, next.ID)
+	if err := mayBeginAgain(c, next.ID); err != nil || next.Host == "" {
+		return err // a member that keeps its machine also keeps its blocks
+	}
+	if err := health.MayLoseBlocks(c, next.ID); err != nil {
+		return fmt.Errorf("%w, or use --force if they may be lost", err)
+	}
+	return nil
 }
 
 // admitNeededVoter replaces the key of a voter that the majority depends on. The leader applies the new configuration

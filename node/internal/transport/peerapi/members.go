@@ -112,6 +112,10 @@ func decodeResult(b []byte) error {
 // maxStatusBytes is the maximum size of a peer's encoded status report.
 const maxStatusBytes = 64 << 10
 
+// maxStatusRanges is how many detached ranges and event gaps remain in a status report that would otherwise be too
+// large. An observer can add one of each at every checkpoint.
+const maxStatusRanges = 256
+
 // encodeStatus encodes a status report as JSON. The report is informational, so the decoder ignores unknown fields
 // sent by a newer binary.
 func encodeStatus(s api.NodeReport) []byte {
@@ -119,6 +123,11 @@ func encodeStatus(s api.NodeReport) []byte {
 	if len(b) > maxStatusBytes { // drop details, because the report's clock reading must get through
 		s.Health = string(shorten(s.Health, MaxMessageBytes))
 		s.Problems = nil
+		s.Detached = s.Detached[:min(len(s.Detached), maxStatusRanges)]
+		if gaps := s.EventGaps; len(gaps) > maxStatusRanges {
+			rest := api.HeightRange{From: gaps[maxStatusRanges].From, To: gaps[len(gaps)-1].To}
+			s.EventGaps = append(gaps[:maxStatusRanges:maxStatusRanges], rest)
+		}
 		b, _ = json.Marshal(s)
 	}
 	return b
@@ -134,6 +143,12 @@ func decodeStatus(b []byte) (s api.NodeReport, err error) {
 	}
 	if len(s.PendingRestart) == 0 {
 		s.PendingRestart = nil
+	}
+	if len(s.Detached) == 0 {
+		s.Detached = nil
+	}
+	if len(s.EventGaps) == 0 {
+		s.EventGaps = nil
 	}
 	if len(s.Fingerprints) == 0 {
 		s.Fingerprints = nil

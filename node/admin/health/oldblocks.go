@@ -1,0 +1,292 @@
+package health
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// This file compares the history that the members store with the history that they should retain.
+
+// noHeight is greater than the height of any block.
+const noHeight = block.Height(math.MaxInt64)
+
+// NewStoredHistory converts a store's inventory. It sets neither the oldest events nor the retention.
+func NewStoredHistory(in blockstore.Inventory) api.StoredHistory {
+	convert := func(ranges []blockstore.Range) (out []api.HeightRange) {
+		for _, r := range ranges {
+			out = append(out, api.HeightRange{From: r.First, To: r.Last})
+		}
+		return out
+	}
+	return api.StoredHistory{Base: max(in.Base, 1), Detached: convert(in.Detached), EventGaps: convert(in.EventGaps)}
+}
+
+// content selects which of a node's blocks count. Events are backfilled separately, so a block may lack them.
+type content bool
+
+const (
+	allBlocks  content = false
+	withEvents content = true
+)
+
+// filter returns the parts of a node's block ranges that count.
+func (c content) filter(node api.StoredHistory, ranges ...api.HeightRange) (out []api.HeightRange) {
+	if c == allBlocks {
+		return ranges
+	}
+	for _, r := range ranges {
+		out = append(out, uncovered(r.From, r.To, node.EventGaps)...)
+	}
+	return out
+}
+
+// holders is a set of members from which a node can fetch old blocks.
+type holders []api.ClusterMember
+
+// holdersOf returns the responding members of c that store blocks, except for the member named without. Unresponsive
+// members do not count, because they may never return.
+func holdersOf(c *api.Cluster, without string) holders {
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m api.ClusterMember) bool {
+		return m.ID == without || !responds(m) || m.Empty || m.Base == 0
+	})
+}
+
+func responds(m api.ClusterMember) bool { return m.Alive && Fresh(m) }
+
+// served returns the ranges of blocks that the holders serve. The highest range is left open, because the reports
+// differ in age, and the latest blocks are protected by replication.
+func (hs holders) served(c content) (ranges []api.HeightRange) {
+	var top block.Height
+	for _, m := range hs {
+		top = max(top, m.Base)
+	}
+	for _, m := range hs {
+		r := api.HeightRange{From: m.Base, To: m.Height}
+		if m.Base == top {
+			r.To = noHeight
+		}
+		ranges = append(ranges, c.filter(m.StoredHistory, r)...)
+	}
+	return ranges
+}
+
+// stored returns the ranges that the holders serve, and their detached ranges.
+func (hs holders) stored(c content) []api.HeightRange {
+	ranges := hs.served(c)
+	for _, m := range hs {
+		ranges = append(ranges, c.filter(m.StoredHistory, m.Detached...)...)
+	}
+	return ranges
+}
+
+// oldestEvents returns the height of the oldest events that a holder stores, or noHeight if there are none.
+func (hs holders) oldestEvents() block.Height {
+	oldest := noHeight
+	for _, m := range hs {
+		oldest = min(oldest, cmp.Or(m.OldestEvents, noHeight))
+	}
+	return oldest
+}
+
+// retainedBy returns the lowest height within the retention period of a node. The node's own estimate is too low if its
+// report is old, or if it lacks the blocks around that height. A holder whose period is at least as long corrects it.
+func (hs holders) retainedBy(own api.StoredHistory) block.Height {
+	from := max(own.RetainsFrom, 1)
+	for _, m := range hs {
+		if cmp.Or(m.RetentionMs, math.MaxInt64) >= cmp.Or(own.RetentionMs, math.MaxInt64) {
+			from = max(from, m.RetainsFrom)
+		}
+	}
+	return from
+}
+
+// retained returns the lowest height within the retention period of any holder.
+func (hs holders) retained() block.Height {
+	from := noHeight
+	for _, m := range hs {
+		from = min(from, hs.retainedBy(m.StoredHistory))
+	}
+	return from
+}
+
+// uncovered returns the parts of the range [from, to] that lie outside all the given ranges, in ascending order.
+func uncovered(from, to block.Height, ranges []api.HeightRange) (gaps []api.HeightRange) {
+	ascending := func(a, b api.HeightRange) int { return cmp.Compare(a.From, b.From) }
+	for _, r := range slices.SortedFunc(slices.Values(ranges), ascending) {
+		if from < r.From && from <= to {
+			gaps = append(gaps, api.HeightRange{From: from, To: min(r.From-1, to)})
+		}
+		from = max(from, r.To+1)
+	}
+	if from <= to {
+		gaps = append(gaps, api.HeightRange{From: from, To: to})
+	}
+	return gaps
+}
+
+// above returns the first height above the given ascending ranges, or 0 if there are none.
+func above(ranges []api.HeightRange) block.Height {
+	if len(ranges) == 0 {
+		return 0
+	}
+	return ranges[len(ranges)-1].To + 1
+}
+
+// formatBlocks formats ranges for an operator, for example "blocks 1 to 9, 20 to 29".
+func formatBlocks(ranges []api.HeightRange) string {
+	const maxRanges = 4
+	if len(ranges) > maxRanges {
+		return fmt.Sprintf("%d ranges of blocks between %d and %d", len(ranges), ranges[0].From, above(ranges)-1)
+	}
+	texts := make([]string, len(ranges))
+	for i, r := range ranges {
+		texts[i] = fmt.Sprintf("%d to %d", r.From, r.To)
+	}
+	return "blocks " + strings.Join(texts, ", ")
+}
+
+// missing returns the history within the retention period that no holder stores, and a description of it.
+func (hs holders) missing() (loss api.HistoryLoss, text string) {
+	if len(hs) == 0 {
+		return loss, ""
+	}
+	var parts []string
+	from := hs.retained()
+	if gaps := uncovered(from, noHeight, hs.stored(allBlocks)); len(gaps) > 0 {
+		from = above(gaps)
+		loss.BlocksBelow = from
+		parts = append(parts, formatBlocks(gaps))
+	}
+	if gaps := uncovered(from, noHeight, hs.stored(withEvents)); len(gaps) > 0 {
+		loss.EventsBelow = above(gaps)
+		parts = append(parts, "the events of "+formatBlocks(gaps))
+	}
+	return loss, strings.Join(parts, ", or ")
+}
+
+// missingHistory returns a problem if no responding member stores some history within the retention period, unless an
+// operator has accepted exactly that loss.
+func missingHistory(c *api.Cluster) (api.Problem, bool) {
+	loss, text := holdersOf(c, "").missing()
+	if (loss.BlocksBelow == 0 || loss.BlocksBelow == c.AcceptedLoss.BlocksBelow) &&
+		(loss.EventsBelow == 0 || loss.EventsBelow == c.AcceptedLoss.EventsBelow) {
+		return api.Problem{}, false
+	}
+	return NewProblem(api.ReasonHistoryMissing, "no responding member stores %s", text), true
+}
+
+// PermanentLoss returns the history within the retention period that no member stores. It returns an error if there is
+// no such history, or if an unresponsive member may still store it.
+func PermanentLoss(c *api.Cluster) (api.HistoryLoss, error) {
+	loss, text := holdersOf(c, "").missing()
+	if loss == (api.HistoryLoss{}) {
+		return loss, errors.New("no history within the retention period is missing")
+	}
+	if silent := slices.DeleteFunc(slices.Clone(c.Members), responds); len(silent) > 0 {
+		return api.HistoryLoss{}, fmt.Errorf("an unresponsive member may store %s: first start, replace or remove %s",
+			text, names(silent))
+	}
+	return loss, nil
+}
+
+// BackfillRemaining returns the number of old blocks that a member or replica has yet to fetch from the members of c,
+// including blocks of which it lacks only the events. Blocks that the members cannot supply do not count.
+func BackfillRemaining(c *api.Cluster, own api.StoredHistory) (blocks block.Height) {
+	hs := holdersOf(c, "")
+	if len(hs) == 0 || own.Base == 0 {
+		return 0
+	}
+	blockRanges := append([]api.HeightRange{{From: own.Base, To: noHeight}}, own.Detached...)
+	eventRanges := withEvents.filter(own, blockRanges...)
+	// The backfill follows hash links downwards, so it ends at the first block, or the first events, that nobody has.
+	blocksFrom := max(hs.retainedBy(own), above(uncovered(1, noHeight, append(hs.stored(allBlocks), blockRanges...))))
+	eventsFrom := max(blocksFrom, hs.oldestEvents(),
+		above(uncovered(1, noHeight, append(hs.stored(withEvents), eventRanges...))))
+	gaps := append(uncovered(blocksFrom, eventsFrom-1, blockRanges), uncovered(eventsFrom, noHeight, eventRanges)...)
+	for _, gap := range gaps {
+		blocks += gap.To - gap.From + 1
+	}
+	return blocks
+}
+
+// backfillNotes returns a note for each of the given nodes that is backfilling, or has a gap that it cannot fill.
+func backfillNotes(c *api.Cluster, nodes []api.ClusterMember) (notes []string) {
+	for _, m := range nodes {
+		if !Fresh(m) {
+			continue
+		}
+		name := Name(m.ID, m.Addr)
+		if remaining := BackfillRemaining(c, m.StoredHistory); remaining > 0 {
+			notes = append(notes, fmt.Sprintf("%s is backfilling; blocks remaining: %d", name, remaining))
+		} else if gap := uncovered(above(m.Detached), m.Base-1, nil); len(m.Detached) > 0 && len(gap) > 0 {
+			notes = append(notes, fmt.Sprintf("%s cannot serve its older blocks, because it lacks %s", name,
+				formatBlocks(gap)))
+		}
+	}
+	return notes
+}
+
+// MayLoseBlocks returns an error if member id may hold the last copy of blocks or events, judged by its last report
+// (see [UniqueHistory]). If node c.Node has received no report since it started, MayLoseBlocks assumes that the member
+// retains the whole chain, apart from an accepted loss.
+func MayLoseBlocks(c *api.Cluster, id string) error {
+	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
+	if i < 0 {
+		return nil
+	}
+	m := c.Members[i]
+	if m.HeardMs < 0 {
+		if unique := UniqueHistory(c, id, UnknownHistory(c), c.Height); unique != "" {
+			return fmt.Errorf("%s has not reported since %s started, and may be the only member that stores %s: "+
+				"start it", id, c.Node, unique)
+		}
+	} else if unique := UniqueHistory(c, id, m.StoredHistory, m.Height); unique != "" {
+		return fmt.Errorf("only %s stores %s: keep it running until another member has fetched them", id, unique)
+	}
+	return nil
+}
+
+// UnknownHistory returns the most that a node of c could store and retain.
+func UnknownHistory(c *api.Cluster) api.StoredHistory {
+	base := max(c.AcceptedLoss.BlocksBelow, 1)
+	return api.StoredHistory{Base: base, OldestEvents: max(base, c.AcceptedLoss.EventsBelow)}
+}
+
+// UniqueHistory describes the blocks or events that would be lost with the data directory of the member or replica id,
+// which contains own and ends at the given height. It returns "" if the other responding members store everything that
+// either they or that node should retain.
+func UniqueHistory(c *api.Cluster, id string, own api.StoredHistory, height block.Height) string {
+	if own.Base == 0 {
+		return ""
+	}
+	hs := holdersOf(c, id)
+	from := min(hs.retained(), hs.retainedBy(own))
+	unique := func(c content, from block.Height) (ranges []api.HeightRange) {
+		stored, served := hs.stored(c), hs.served(c)
+		for _, r := range c.filter(own, own.Detached...) {
+			ranges = append(ranges, uncovered(max(from, r.From), r.To, stored)...)
+		}
+		// Another member's detached range is no substitute for blocks that are being served, because it may never link.
+		for _, r := range c.filter(own, api.HeightRange{From: own.Base, To: height}) {
+			ranges = append(ranges, uncovered(max(from, r.From), r.To, served)...)
+		}
+		return ranges
+	}
+	if ranges := unique(allBlocks, from); len(ranges) > 0 {
+		return formatBlocks(ranges)
+	}
+	// The blocks below the node's oldest events emitted none. It cannot prove that to the others once the preceding
+	// events have been pruned, so do not wait for them to close that gap.
+	if ranges := unique(withEvents, max(from, cmp.Or(own.OldestEvents, noHeight))); len(ranges) > 0 {
+		return "the events of " + formatBlocks(ranges)
+	}
+	return ""
+}
