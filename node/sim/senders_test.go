@@ -217,6 +217,9 @@ func (r *senderRun) resumeAfterPruning(s *service, shop ed25519.PublicKey) {
 	r.c.await("I14: all nodes have the same height", r.c.settled())
 	paidBy := r.c.machines[0].height()
 	r.c.await("the order's block is pruned", func() bool {
+		for _, m := range r.c.machines {
+			m.moveClock(time.Hour) // chain time stands still if faults have set the clocks back
+		}
 		r.place(s, shop, equalAmount, true) // only new blocks make a block older
 		return !r.settle() || r.c.pruned(paidBy)
 	})
