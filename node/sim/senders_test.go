@@ -215,6 +215,7 @@ func (r *senderRun) resumeAfterPruning(s *service, shop ed25519.PublicKey) {
 	o := r.place(s, shop, equalAmount, true)
 	r.settle()
 	r.c.await("I14: all nodes have the same height", r.c.settled())
+	<-time.After(time.Minute) // snapshot downloads hold blocks for this long
 	paidBy := r.c.machines[0].height()
 	r.c.await("the order's block is pruned", func() bool {
 		for _, m := range r.c.machines {

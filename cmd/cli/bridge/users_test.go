@@ -118,7 +118,10 @@ func (b *bridgedCluster) prune() {
 	self := chain.EVMAccount(devchain.Key(1).Address())
 	for status := (api.Status{}); status.Base < 2; {
 		if status.Height > 5000 {
-			b.t.Fatal("no block is deleted")
+			// A snapshot download holds the blocks for a minute.
+			b.until("blocks are pruned", func() bool {
+				return b.Nodes[0].GetJSON(b.t.Context(), time.Minute, "/v1/status", &status) == nil && status.Base > 1
+			})
 		}
 		_, err := sender.Transfer(b.t.Context(), client.Transfer{To: self[:], Asset: "ETH", Amount: "1"})
 		noError(b.t, errors.Join(err, b.Nodes[0].GetJSON(b.t.Context(), time.Minute, "/v1/status", &status)))

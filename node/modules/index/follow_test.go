@@ -334,6 +334,9 @@ func TestPrunedChain(t *testing.T) {
 	pruneAbove(5)
 	x := w.start("indexer", keeping)
 	w.caughtUp()
+	// Restart the processor, which would otherwise hold the blocks after the downloaded snapshot for another minute.
+	w.Stop(0)
+	w.Start(0)
 	w.payOften(3)
 	w.audit()
 	if _, err := x.api.BalancesAt(t.Context(), key("ann"), api.Moment{Height: 1}); !client.IsCode(err, api.CodeGone) {

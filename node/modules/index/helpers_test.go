@@ -89,6 +89,8 @@ func (c counting) Index(ctx context.Context, tx *sql.Tx, b *chain.FinalBlock) er
 // Cluster is the part of apptest.Cluster that these tests use. Package apptest imports this package, so the internal
 // tests cannot import it. Instead, TestMain in the external test package sets the variables below.
 type Cluster interface {
+	Start(i int)
+	Stop(i int)
 	Client() *client.Client
 	HTTP() *http.Client
 	URL(i int) string
