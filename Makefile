@@ -28,8 +28,15 @@ export GORACE ?= atexit_sleep_ms=0
 # tests spend much of their time waiting, so we run two packages per core.
 CORES  = $(shell getconf _NPROCESSORS_ONLN)
 GOTEST = $(CURDIR)/scripts/gotest.sh -vet=off -timeout 20m -p $(shell echo $$((2 * $(CORES))))
-# PKG selects the packages for `make test` and `make flake`.
-PKG ?= ./...
+# $(call except,PATTERNS) lists all packages except those that match the patterns. Go starts the tests in this order, so
+# SLOWEST comes first: those tests mostly wait, and would otherwise leave the CPU idle at the end.
+SLOWEST := ./raftify/driver ./cmd/cli/command ./scripts/doctest ./raftify/example ./scripts/monitoring
+except   = $(filter-out $(1),$(patsubst $(MODULE)/%,./%,$(shell $(GO) list -e -find $(SLOWEST) ./...)))
+# PKG selects the packages for `make test` and `make flake`. The default omits CIPKGS, which are slow to build and are
+# left to .ci/run: the full-node simulator, the election search, the examples and most tools.
+CIPKGS := ./node/sim ./raftify/raftifytest/explore ./cmd/baton ./cmd/example% \
+	./scripts ./scripts/compat ./scripts/longtests ./scripts/monitoring ./scripts/systemd
+PKG    ?= $(call except,$(CIPKGS))
 # FAULTS lists the packages that contain mutation tests. MUTANTS contains the flags that build them with the overlay
 # from scripts/mutants, which adds switches for disabling protocol rules.
 FAULTS  ?= $(shell grep -rlx --include='*_test.go' '//go:build faults' ./raftify ./blockstore ./node | xargs -n 1 dirname | sort -u)
@@ -109,8 +116,10 @@ mutation-test: mutants ## disable protocol rules one at a time, and check that t
 	@$(GOTEST) $(MUTANTS) -run Mutation $(FAULTS)
 	@cd cmd/validator && $(GOTEST) -run Mutation ./signstate
 
-SIMPKGS := ./blockstore ./node/sim/protocol ./node/sim/judge ./node/sim/simulated ./raftify/raftifytest/...
-sim-test: ## run the simulators with fixed seeds, the exhaustive election search and the storage crash tests
+# .ci/run runs sim-test at the lowest priority, so its tests must not depend on real time, and may take much longer.
+SIMPKGS := ./node/sim/protocol ./raftify/raftifytest ./raftify/raftifytest/explore
+sim-test: GOTEST += -timeout 60m
+sim-test: ## run the simulators with fixed seeds, and the exhaustive election search
 	@$(GOTEST) $(SIMPKGS)
 	@$(GOTEST) ./node/sim -seeds 1-40
 	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -operator -seeds 1-40
@@ -118,16 +127,19 @@ sim-test: ## run the simulators with fixed seeds, the exhaustive election search
 	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -dated -seeds 1-20
 
 # RECORD runs the election and replication code in the simulator, and writes a trace of each run for
-# scripts/proof/replay.js to check against the specification.
+# scripts/proof/replay.js to check against the specification. prove generates its own overlay, because .ci/run may run
+# mutation-test at the same time.
 PROOF  := $(CURDIR)/bin/_proof
-RECORD  = $(GO) test -vet=off -count=1 ./node/sim/protocol
-prove: mutants ## check the proof of the specification, and replay simulated runs against it (see scripts/proof)
+RECORD  = $(GO) test -vet=off -count=1 -timeout 60m ./node/sim/protocol
+prove: ## check the proof of the specification, and replay simulated runs against it (see scripts/proof)
 	@scripts/setup.sh proof
 	@rm -rf '$(PROOF)'
 	node scripts/proof/translate.test.js
 	node scripts/proof/prove.js '$(PROOF)/claims'
 	$(RECORD) -run '^TestRecordSeeds$$' -seeds 1-100 -record '$(PROOF)/seeds'
-	$(RECORD) $(MUTANTS) -run '^TestRecordMutants$$/^02_reconfigured_twice' -record '$(PROOF)/mutants'
+	$(GO) run ./scripts/mutants '$(PROOF)/overlay'
+	$(RECORD) -tags $(TAGS),faults -overlay '$(PROOF)/overlay/overlay.json' \
+		-run '^TestRecordMutants$$/^02_reconfigured_twice' -record '$(PROOF)/mutants'
 	node scripts/proof/replay.js --shortest 10 --mutant '$(PROOF)/mutants/02_reconfigured_twice.json' '$(PROOF)/seeds'
 
 MODULES = $(filter-out scripts/lint/,$(dir $(wildcard cmd/*/go.mod scripts/*/go.mod node/modules/*/*/go.mod)))
@@ -214,16 +226,25 @@ clean: ## remove build output and clear the test cache
 
 # The remaining steps of .ci/run, which `make help` does not list.
 
+# The race detector has nothing to find in SERIALPKGS, whose code is single-threaded. `make test` covers them.
+SERIALPKGS := ./raftify/core ./raftify/raftifytest ./node/consensus/replication ./node/sim/protocol \
+	./scripts/doctest ./scripts/mutants
+# UNINSTRUMENTED lists dependencies that only compute, and that the race detector would slow down the most. Never add a
+# package that synchronizes our goroutines: the detector would miss its atomic operations and report false races.
+UNINSTRUMENTED := $(addprefix crypto/internal/fips140/,edwards25519/... nistec/... mlkem sha3) \
+	$(addprefix github.com/oasisprotocol/curve25519-voi/,curve/... internal/...) filippo.io/edwards25519/... \
+	github.com/decred/dcrd/dcrec/secp256k1/... $(addprefix golang.org/x/crypto/,scrypt sha3) modernc.org/sqlite/lib
 part-race:
 	@scripts/setup.sh race
-	@$(RACETEST) -short ./...
+	@$(RACETEST) $(foreach p,$(UNINSTRUMENTED),'-gcflags=$(p)=-dwarf=false -race=false') \
+		-short $(call except,$(SERIALPKGS))
 
 # LONGPKGS lists the packages whose tests -short skips or shortens, except for the packages that sim-test covers.
-LONGPKGS = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(SIMPKGS) ./node/sim),$(shell \
-	for dir in $$($(GO) list -f '{{.Dir}}' ./...); do grep -qs 'testing\.Short()' $$dir/*_test.go && echo $$dir; done))
+LONGPKGS = $(shell for dir in $(call except,$(SIMPKGS) ./node/sim); do \
+	if grep -qs 'testing\.Short()' $$dir/*_test.go; then echo $$dir; fi; done)
 part-long:
 	@scripts/setup.sh tools
-	@$(GOTEST) -count=1 $(LONGPKGS)
+	@tests=$$($(GO) run ./scripts/longtests $(LONGPKGS)) && $(GOTEST) -count=1 -run "$$tests" $(LONGPKGS)
 	@cd scripts/lab && $(GOTEST) -count=1 -short .
 
 part-short-chaos:
