@@ -16,6 +16,7 @@
 // A run fails if any of the following happens:
 //
 //   - An invariant is violated.
+//   - A node that should retain all blocks no longer returns the oldest receipts.
 //   - The cluster does not recover from a fault.
 //   - A process exits unexpectedly.
 //   - The leader never changes.

@@ -373,7 +373,11 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 		}
 		whole = replicas[:1]
 		nodes = append(nodes, replicas...)
+		ops = append(ops, t.soak.warmUpOps...)
+	} else {
+		all = append(all, t.checkBackfills(ctx))
 	}
+	all = append(all, judge.CheckOldestReceipts(ctx, ops, whole))
 	blocks, vs, err := judge.CheckChains(ctx, t.cl.Genesis, whole, chain.Renamed(chain.Ledger{}, versions())...)
 	if err != nil {
 		return failed(err)
@@ -382,7 +386,6 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 	all = append(all, vs...)
 	if t.soak != nil {
 		all = append(all, t.soak.checkPruned(ctx, blocks), t.soak.checkIndex(ctx, blocks))
-		ops = append(ops, t.soak.warmUpOps...)
 	}
 	money, err := blocks.CheckBalances(ctx, t.load.Fund(), nodes)
 	if err != nil {
@@ -421,6 +424,19 @@ func (t *testbed) checkProcesses() *judge.Verdict {
 		starts += n.Starts()
 	}
 	return v.Describe("%d starts of %d nodes, %d exits because of disk faults", starts, len(t.cl.Nodes), allowed)
+}
+
+// checkBackfills waits until every node stores all blocks. A node with a gap forwards lookups to its peers, so the
+// later checks would not notice what it has lost.
+func (t *testbed) checkBackfills(ctx context.Context) *judge.Verdict {
+	v := judge.NewVerdict("every node stores the chain from its first block", "I22")
+	for i, n := range t.cl.Nodes {
+		complete := func() bool { return t.watch.Status(i).Base <= 1 }
+		if err := t.watch.Await(ctx, recoveryLimit, "the end of the backfill", complete); err != nil {
+			v.Fail("I22: %s lacks blocks below %d: %v", n.ID, t.watch.Status(i).Base, err)
+		}
+	}
+	return v.Describe("%d nodes", len(t.cl.Nodes))
 }
 
 // checkCapabilities checks that the nodes run without capabilities, as they do under systemd. Earlier processes of a

@@ -30,6 +30,7 @@ type Source struct {
 type Reader interface {
 	Blocks(ctx context.Context, from block.Height, limit int) ([]*client.Block, error)
 	Account(ctx context.Context, key ed25519.PublicKey) (client.Account, error)
+	Receipt(ctx context.Context, hash block.Hash) (client.Receipt, error)
 }
 
 // Summary describes the chain of one node.

@@ -6,6 +6,7 @@
 //	the chain of every node, fetched over HTTP     one hash and one valid signature for each height         I8, I10
 //	the chain, re-executed from genesis            state roots, and balances against a reference ledger     I17
 //	the clients' receipts and the chain            each acknowledged payment is in the chain exactly once   I16
+//	the oldest receipts, fetched from every node   they equal the receipts that the clients received        I22
 //	the history, in chain order                    the order agrees with real time, reads included          I13
 //	the history alone, group by group (porcupine)  linearizability                                          I13, I16
 //	the nodes' traces                              the protocol invariants                                  I1 to I17

@@ -1,11 +1,15 @@
 package judge_test
 
 import (
+	"context"
+	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/sim/judge"
 	"github.com/baton-ha/baton/node/sim/judge/histories"
 	"github.com/baton-ha/baton/node/sim/load"
@@ -83,6 +87,43 @@ func TestALostPaymentIsFound(t *testing.T) {
 	s.pay(0, 10)
 	s.chain = judge.NewChain()
 	s.caught(t, "receipts")
+}
+
+// receiptNode is a node that serves only receipts.
+type receiptNode struct {
+	judge.Reader
+	receipts map[block.Hash]client.Receipt
+}
+
+func (n receiptNode) Receipt(_ context.Context, hash block.Hash) (client.Receipt, error) {
+	if r, found := n.receipts[hash]; found {
+		return r, nil
+	}
+	return client.Receipt{}, errors.New("not found")
+}
+
+func TestALostOldestReceiptIsFound(t *testing.T) {
+	s := newScene()
+	node := receiptNode{receipts: map[block.Hash]client.Receipt{}}
+	for range 100 {
+		op := s.pay(0, 10)
+		op.Receipt.Events = `[{"type":"transfer"}]`
+		node.receipts[op.Hash] = op.Receipt
+	}
+	first := s.ops[0].Receipt
+	slices.Reverse(s.ops)
+	check := func(want judge.Result) {
+		t.Helper()
+		if v := judge.CheckOldestReceipts(t.Context(), s.ops, []judge.Source{{Client: node}}); v.Result != want {
+			t.Errorf("got %+v, want %s", v, want)
+		}
+	}
+	check(judge.Pass)
+	first.Events = ""
+	node.receipts[first.Hash] = first
+	check(judge.Fail)
+	delete(node.receipts, first.Hash)
+	check(judge.Fail)
 }
 
 func TestAMovedPaymentIsFound(t *testing.T) {

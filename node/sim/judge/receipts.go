@@ -1,11 +1,14 @@
 package judge
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/sim/load"
 )
 
@@ -65,6 +68,37 @@ func (c *Chain) CheckReceipts(ops []load.Op, violations []string) *Verdict {
 		}
 	}
 	return v.Describe("%d acknowledged, %d rejected, %d without an answer", acked, refused, unknown)
+}
+
+// oldestReceipts is the number of payments that CheckOldestReceipts looks up.
+const oldestReceipts = 20
+
+// CheckOldestReceipts asks each node for the receipts of the oldest acknowledged payments, and compares them, including
+// their events, with the receipts that the clients received. A backfill reaches these payments last, so they are the
+// first to be lost if nodes discard history. The nodes must retain all blocks.
+func CheckOldestReceipts(ctx context.Context, ops []load.Op, nodes []Source) *Verdict {
+	v := NewVerdict("the nodes still return the oldest receipts, with their events", "I22")
+	var oldest []client.Receipt
+	for _, op := range ops {
+		if op.Kind == load.Transfer && op.Outcome == load.Done {
+			oldest = append(oldest, op.Receipt)
+		}
+	}
+	slices.SortFunc(oldest, func(a, b client.Receipt) int { return cmp.Compare(a.Height, b.Height) })
+	oldest = oldest[:min(len(oldest), oldestReceipts)]
+	for _, n := range nodes {
+		for _, want := range oldest {
+			got, err := n.Client.Receipt(ctx, want.Hash)
+			if err != nil {
+				v.Fail("I22: %s has no receipt for payment %s in block %d: %v", n.ID, want.Hash, want.Height, err)
+				break
+			}
+			if got != want {
+				v.Fail("I22: %s returns the receipt %+v, but the client received %+v", n.ID, got, want)
+			}
+		}
+	}
+	return v.Describe("%d receipts on %d nodes", len(oldest), len(nodes))
 }
 
 // step is an operation with its position in the chain.
