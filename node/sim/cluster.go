@@ -63,6 +63,10 @@ type cluster struct {
 	clocksRightAt time.Duration
 	// lateClient is set while the client started by payLate is waiting for a response.
 	lateClient atomic.Bool
+	// slowBackfill is set from the start of a plan with SlowBackfill until its last fault has been injected.
+	slowBackfill atomic.Bool
+	// highest is approximately the highest final height on any machine. The blockCheckers update it.
+	highest atomic.Uint64
 	// upgrading is set from the installation of a new binary until the chain switches to its version.
 	upgrading atomic.Bool
 	// keepsNodes is set once a disk has failed, and disables the leak check. A node with a failed disk leaves its
@@ -98,6 +102,7 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 		plan: o.Plan, net: simulated.NewNetwork(rand.New(rand.NewPCG(o.Seed, 2))), log: o.Log, began: time.Now(),
 		seed: o.Seed, breaks: o.Break, fund: fund, history: &judge.History{}, app: o.App,
 	}
+	c.slowBackfill.Store(o.Plan.SlowBackfill)
 	c.calendar.built = map[string]int{}
 	c.histories = append(c.histories, c.history)
 	users := c.net.NewHost(clientName, netip.MustParseAddr("10.0.1.1"))
@@ -155,7 +160,7 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 		cfg.Raftify.Peers = gossip
 		cfg.Raftify.MaxNodes, cfg.Raftify.Expect = o.Plan.Nodes, o.Plan.Nodes
 		cfg.API.Listen, cfg.API.Page, cfg.Sync.Listen = m.apiAddr(), false, m.readersAddr()
-		smallLimits(&cfg.Sections)
+		c.smallLimits(&cfg.Sections)
 		if o.Plan.Retention > 0 {
 			shortenRetention(&cfg.Sections, o.Plan.Retention)
 		}
@@ -176,7 +181,7 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 		cfg := replica.DefaultConfig()
 		cfg.ID, cfg.DataDir, cfg.Genesis, cfg.Logger = m.id, dataDir, c.genesis, c.logger(m.id)
 		cfg.API.Listen, cfg.API.Page = m.apiAddr(), false
-		smallLimits(&cfg.Sections)
+		c.smallLimits(&cfg.Sections)
 		if o.Plan.Bridge {
 			cfg.Sync.Mode = settings.ModeBlock // an approver executes every block
 		}
@@ -203,10 +208,13 @@ func (c *cluster) newMachine(id string, i int) *machine {
 
 // smallLimits shrinks the caches and the checkpoint interval, so that even a short run takes checkpoints and installs
 // snapshots.
-func smallLimits(s *settings.Sections) {
+func (c *cluster) smallLimits(s *settings.Sections) {
 	s.Limits.StoreCacheBytes = 4 << 20
 	s.Limits.StateCacheBytes = 1 << 20
 	s.State.CheckpointBlocks = 40
+	if c.plan.SlowBackfill {
+		s.State.CheckpointBlocks = slowCheckpointBlocks
+	}
 }
 
 // configure returns cfg with the application versions and the simulated network, disk, clock and random source of this
@@ -219,6 +227,7 @@ func (p *process) configure(cfg node.Config) node.Config {
 
 func (c *cluster) openNode(p *process, cfg node.Config) (server, error) {
 	cfg = p.configure(cfg)
+	cfg.Apps, cfg.Machine.WrapArchive = p.wrapApps(), p.m.wrapArchive
 	cfg.Trace = trace.New(p, cfg.Logger)
 	cfg.Trace.SetClock(c.traceTime, func(i core.Instant) time.Duration {
 		return time.Duration(p.clock.Peek().Mono - i.Mono)
@@ -240,17 +249,19 @@ func (c *cluster) openNode(p *process, cfg node.Config) (server, error) {
 	}
 	c.breakRules(n)
 	remember(c, p.m.id, n)
+	p.m.blocks.attach(p, n.FinalChain(), cfg.Retention.Period.Std())
 	return n, nil
 }
 
 func (c *cluster) openReplica(p *process, i int, cfg replica.Config) (server, error) {
 	cfg.Apps = p.apps
-	cfg.Machine = node.Machine{Net: p.host, Disk: p.disk}
+	cfg.Machine = node.Machine{Net: p.host, Disk: p.disk, WrapArchive: p.m.wrapArchive}
 	r, err := replica.New(cfg)
 	if err != nil {
 		return nil, err
 	}
 	remember(c, p.m.id, r)
+	p.m.blocks.attach(p, r.FinalChain(), cfg.Retention.Period.Std())
 	if c.index != nil && i == 0 {
 		if err := c.index.Attach(r, &cfg); err != nil {
 			return nil, errors.Join(err, r.Close())

@@ -24,6 +24,9 @@
 // therefore rerun it with fewer and fewer faults until it finds a minimal set, which it prints along with the command
 // that reproduces the run.
 //
+// A simulated chain is so short that a replay or a backfill would finish at once. In a third of the runs, both are
+// therefore slow: a lagging node installs a snapshot, and the next faults arrive while it still has a gap.
+//
 // With -operator, each seed is a short scenario of manual operations ([DrawOperatorPlan]).
 // Unlike ordinary runs, these include disaster recovery: from any combination of survivors, stale copies, archives and
 // replicas, and even while the old cluster is still running. They also restore two machines from snapshots at the same
@@ -55,6 +58,10 @@
 // reads are linearizable and the money supply is conserved (on both chains, if there is a bridge). After the last
 // fault, all clients must receive responses and all nodes must reach the same height. Stopped nodes must not leak
 // goroutines or memory. The chaos tests with real processes (scripts/chaos) use the same checks and clients.
+//
+// Throughout every run, each machine's store is also checked for lost final blocks (I22). Only the retention period,
+// an emptied or restored data directory, or a recovery from another source excuses a loss. A crash may undo only the
+// writes that no fsync has covered yet.
 //
 // # Limits
 //

@@ -358,6 +358,7 @@ func (c *cluster) injectFaults() {
 		began = began.Add(time.Since(start)) // Shift the remaining faults to preserve their spacing.
 	}
 	<-time.After(c.plan.For - time.Since(began))
+	c.slowBackfill.Store(false)
 	giveUp := time.Now().Add(recoveryLimit)
 	c.until(time.Hour, func() bool {
 		c.mu.Lock()

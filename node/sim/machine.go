@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/trace"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/sim/judge"
 	"github.com/baton-ha/baton/node/sim/simulated"
 	"github.com/baton-ha/baton/raftify/core"
@@ -34,6 +35,7 @@ type machine struct {
 	snapshots    []snapshot    // oldest first
 	backups      []machineCopy // oldest first
 	stolen       bool          // belongs to the attacker, so its node may exit with any error
+	blocks       blockChecker
 
 	mu       sync.Mutex
 	apps     []chain.App // application versions in its binary, latest first
@@ -57,6 +59,7 @@ type server interface {
 	State() *chain.State
 	ConsistentState(ctx context.Context) (*chain.State, error)
 	Status() api.Status
+	FinalChain() *execution.FinalChain
 }
 
 // process is one run of a node.
@@ -118,7 +121,14 @@ func (m *machine) serve(ctx context.Context, p *process) error {
 	if dead {
 		return n.Close()
 	}
+	defer m.blocks.watch(p)()
 	return n.Run(ctx)
+}
+
+func (p *process) isDead() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.dead
 }
 
 // Write appends to the process's trace. Writes from a killed process are discarded.
@@ -168,6 +178,7 @@ func (m *machine) empty() {
 	m.c.logf("%s has an empty data directory", m.id)
 	_ = m.disk.RemoveAll(dataDir) // cannot fail
 	m.restored = false
+	m.blocks.reset()
 }
 
 // restore overwrites the machine's directories with stale copies, and records that in the trace.
@@ -228,6 +239,7 @@ func (m *machine) kill(powerLost bool) {
 	} else {
 		m.disk = m.disk.Killed()
 	}
+	m.blocks.detach(p)
 	p.cancel()
 	m.c.logf("%s is killed, power lost: %t", m.id, powerLost)
 }

@@ -29,6 +29,8 @@ type Plan struct {
 	// Retention is the processors' retention period, or 0 for forever. A plan that sets it cannot contain a bridge or
 	// a recovery, which need the old blocks.
 	Retention time.Duration
+	// SlowBackfill makes snapshot installs frequent, and backfills slower than the interval between faults.
+	SlowBackfill bool
 }
 
 // Fault is one scheduled fault in a [Plan].
@@ -81,6 +83,7 @@ func DrawPlan(seed uint64, d time.Duration, without ...string) *Plan {
 		p.add(rng, &kinds[i], at)
 	}
 	p.Rate = oneOf(rng, 5.0, 5, 10, 10, 20, 60)
+	p.SlowBackfill = rng.IntN(3) == 0
 	return p
 }
 
@@ -188,6 +191,9 @@ func (p *Plan) String() string {
 	}
 	if p.Retention > 0 {
 		fmt.Fprintf(&b, "a retention period of %v, ", p.Retention)
+	}
+	if p.SlowBackfill {
+		b.WriteString("slow backfills, ")
 	}
 	if p.Dated {
 		b.WriteString("an application that reads the date, ")

@@ -24,6 +24,9 @@ func (m *machine) recoveryConfig(p *process) recovery.Config {
 func (m *machine) recoverStart(o recovery.Options) (*recovery.Formation, error) {
 	p := m.newProcess()
 	defer p.host.Kill(false)
+	if len(o.Sources) > 0 {
+		m.blocks.reset() // a source may replace the directory's chain
+	}
 	return recovery.Start(context.Background(), m.recoveryConfig(p), o)
 }
 

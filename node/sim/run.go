@@ -48,7 +48,7 @@ type Report struct {
 	Acks        int64
 	Starts      int // process starts, summed over all machines
 	Leaders     int // elections won
-	Installs    int // snapshots that replaced a node's chain
+	Installs    int // snapshots that nodes installed
 	Restores    int // times that a node's data was replaced by a stale copy
 	Recoveries  int // clusters formed by disaster recovery
 	Thefts      int // copies of a machine's files that the attacker made
@@ -122,6 +122,9 @@ func Run(o Options) (*Report, error) {
 	if !c.until(recoveryLimit, c.settled()) {
 		recovered.Fail("I14: the nodes did not reach the same height within %v after the last fault: %s", recoveryLimit,
 			c.heights())
+	}
+	if c.plan.SlowBackfill && c.plan.Retention == 0 && !c.until(recoveryLimit, c.backfilled) {
+		recovered.Fail("I22: a node still lacks old blocks or events %v after the last fault", recoveryLimit)
 	}
 	c.calendar.judge()
 	streams := c.checkSubscribers(ctx, subscribers)
@@ -202,6 +205,9 @@ func (c *cluster) judge(ctx context.Context, r *Report) []*judge.Verdict {
 	}
 	limited, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
+	if c.plan.SlowBackfill && c.plan.Retention == 0 {
+		all = append(all, judge.CheckOldestReceipts(limited, c.load.Ops(), nodes))
+	}
 	chain, vs, err := judge.CheckChains(limited, c.genesis, nodes, c.apps()...)
 	if err != nil {
 		complete.Fail("%v", err)

@@ -238,9 +238,13 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 // CatchupDeps returns the dependencies of package catchup.
 func (b *Base) CatchupDeps() catchup.Deps {
 	h := &b.role
+	var archive catchup.Archive = h.Others
+	if wrap := b.cfg.Machine.WrapArchive; wrap != nil {
+		archive = wrap(archive)
+	}
 	return catchup.Deps{
 		Store: b.Store, Chain: b.Final, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Monitor: b.Monitor,
-		Follower: h.Follower, Election: h.Election, Members: h.Members, States: h.States, Archive: h.Others,
+		Follower: h.Follower, Election: h.Election, Members: h.Members, States: h.States, Archive: archive,
 		CheckpointEvery: block.Height(b.cfg.State.CheckpointBlocks), Backups: h.Backups, Logger: b.cfg.Logger,
 	}
 }

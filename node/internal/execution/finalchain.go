@@ -185,6 +185,9 @@ func (f *FinalChain) Stored() block.Height {
 // Genesis returns block 0.
 func (f *FinalChain) Genesis() *block.Block { return f.genesis }
 
+// Store returns the store that contains the chain.
+func (f *FinalChain) Store() *blockstore.Store { return f.store }
+
 // State returns the state after the latest final block.
 func (f *FinalChain) State() *chain.State {
 	f.mu.RLock()

@@ -31,7 +31,8 @@ type Disk struct {
 	fault      DiskFault
 	changed    *sync.Cond // signaled when fault changes
 	everFailed bool
-	crashes    *[]*Disk // see CrashesDuring
+	crashes    *[]*Disk       // see CrashesDuring
+	restores   map[string]int // see Restores
 }
 
 var _ blockstore.FS = (*Disk)(nil)
@@ -71,7 +72,7 @@ func newDir() *inode { return &inode{children: map[string]*inode{}, synced: map[
 
 // NewDisk returns an empty disk. rng decides which unsynced data a power failure loses.
 func NewDisk(rng *rand.Rand) *Disk {
-	d := &Disk{root: newDir(), locked: map[string]bool{}, rng: rng}
+	d := &Disk{root: newDir(), locked: map[string]bool{}, restores: map[string]int{}, rng: rng}
 	d.changed = sync.NewCond(&d.mu)
 	return d
 }
@@ -149,6 +150,7 @@ func (d *Disk) copy(percent int) *Disk {
 
 func (d *Disk) copyLocked(percent int) *Disk {
 	n := NewDisk(d.rng)
+	n.restores = maps.Clone(d.restores)
 	n.root = d.copyInode(d.root, percent, map[*inode]*inode{})
 	return n
 }
@@ -176,7 +178,15 @@ func (d *Disk) Restore(b *Backup) {
 	defer d.mu.Unlock()
 	if dir, last, err := d.find(b.directory); err == nil {
 		dir.children[last], dir.synced[last] = b.data, b.data
+		d.restores[b.directory]++
 	}
+}
+
+// Restores returns how often Restore has replaced a directory. The count survives crashes.
+func (d *Disk) Restores(directory string) int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.restores[directory]
 }
 
 func (d *Disk) copyInode(i *inode, percent int, done map[*inode]*inode) *inode {
