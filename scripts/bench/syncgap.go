@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 )
 
 const (
-	// gapBlocks is how many blocks the follower misses. It is enough to make the follower install a snapshot.
+	// gapBlocks is how many blocks the follower misses.
 	gapBlocks = 2000
 	// gapAccounts is the size of the state, which is the same for every chain length.
 	gapAccounts = 10_000
@@ -24,7 +25,9 @@ const (
 
 // measureGap measures the cost of a short outage, which should not depend on the chain's length.
 func (b *syncBench) measureGap(ctx context.Context) error {
-	return b.withClusters(ctx, nil, func() error {
+	// With the default interval, the follower may replay so many blocks that it no longer needs a snapshot.
+	env := []string{fmt.Sprint("BATON_STATE_CHECKPOINT_BLOCKS=", awayCheckpointBlocks)}
+	return b.withClusters(ctx, env, func() error {
 		return b.inTurn(ctx, syncStep{1, b.age}, syncStep{b.rounds, b.gap})
 	})
 }
@@ -50,6 +53,10 @@ func (b *syncBench) gap(ctx context.Context, s *system) error {
 	if err := s.grow(ctx, c.others.Nodes[0], gapBlocks); err != nil {
 		return err
 	}
+	sentBefore, err := c.others.syncBytesSent(ctx)
+	if err != nil {
+		return err
+	}
 	ready, err := c.start(ctx)
 	if err != nil {
 		return err
@@ -69,10 +76,24 @@ func (b *syncBench) gap(ctx context.Context, s *system) error {
 	}); err != nil {
 		return err
 	}
-	total, err := c.node.Metric(ctx, "baton_peer_received_bytes_total")
+	sent, sentErr := c.others.syncBytesSent(ctx)
+	replicated, err := c.node.Metric(ctx, "baton_peer_received_bytes_total")
 	snapshot, snapshotErr := c.node.Metric(ctx, "baton_sync_received_bytes_total")
 	b.recordCost(s, "gap", ready)
-	b.record(s, "gap: downloaded, MB", float64(total)/1e6)
+	b.record(s, "gap: downloaded, MB", float64(replicated+sent-sentBefore)/1e6)
 	b.record(s, "gap: size of the snapshot, kB", float64(snapshot)/1e3)
-	return errors.Join(err, snapshotErr)
+	return errors.Join(err, sentErr, snapshotErr)
+}
+
+// syncBytesSent returns how many bytes the nodes have sent for snapshots and backfills. The receiver's peer metrics
+// do not include these bytes.
+func (s *system) syncBytesSent(ctx context.Context) (total int, err error) {
+	for _, n := range s.Nodes {
+		sent, err := n.Metric(ctx, "baton_sync_sent_bytes_total")
+		if err != nil {
+			return 0, err
+		}
+		total += sent
+	}
+	return total, nil
 }
