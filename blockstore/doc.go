@@ -47,6 +47,7 @@
 //	mtrusted     -> height up to which the operator trusts the chain
 //	mbase        -> base height || u32 n || n detached ranges (first || last || hash of the last block) ||
 //	                ranges (first || last) whose events are missing; see history.go
+//	molderevents -> height || the latest known events below the base
 //	mformat      -> u64 format version
 //	melection    -> opaque
 //	mcommit      -> height || hash || cterm || from

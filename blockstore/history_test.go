@@ -91,9 +91,6 @@ func checkHidden(tb testing.TB, s *Store, b *block.Block) {
 	if at, _, found, _ := s.Lookup(b.Txs[0].Hash()); found && at == h {
 		tb.Fatalf("hidden block %d has a receipt", h)
 	}
-	for e := range s.EventsBelow(h + 1) {
-		tb.Fatalf("events below the base are visible: %+v", e)
-	}
 }
 
 // historyModel is a naive model of which blocks and events a store contains.
@@ -266,7 +263,11 @@ func TestDetachedFork(t *testing.T) {
 		t.Fatalf("backfill into the fork: base %d, %v", s.Base(), err)
 	}
 	checkHidden(t, s, lost)
+	beforePruning := eventsBelow(t, s, 10)
 	pruneBelow(t, s, 6)
+	if events := append(beforePruning, eventsBelow(t, s, 10)...); len(events) > 0 {
+		t.Errorf("events of the fork are visible: %+v", events)
+	}
 	must(t, l.prependAll(s))
 	l.checkPrepended(t, s, 1)
 }

@@ -117,6 +117,13 @@ func (s *Store) pruneBlocks(hi history, below block.Height) (bool, error) {
 		w.del = append(w.del, keys...)
 		size += blockBytes + len(keys)*deletionBytes
 	}
+	// Keep the latest of the pruned events; see EventsBelow. Detached events may belong to another fork.
+	for e, err := range s.eventsIn(min(hi.base, h), h, true) {
+		if err == nil { // corrupt events must not stop pruning
+			w.setOlderEvents(e)
+		}
+		break
+	}
 	hi.dropBelow(h)
 	return true, s.writeBackground(w, false)
 }

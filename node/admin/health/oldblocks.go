@@ -283,8 +283,8 @@ func UniqueHistory(c *api.Cluster, id string, own api.StoredHistory, height bloc
 	if ranges := unique(allBlocks, from); len(ranges) > 0 {
 		return formatBlocks(ranges)
 	}
-	// The blocks below the node's oldest events emitted none. It cannot prove that to the others once the preceding
-	// events have been pruned, so do not wait for them to close that gap.
+	// The blocks below the node's oldest events emitted none. It cannot prove that to the others if it lacks the
+	// preceding events, as after a restore, so do not wait for them to close that gap.
 	if ranges := unique(withEvents, max(from, cmp.Or(own.OldestEvents, noHeight))); len(ranges) > 0 {
 		return "the events of " + formatBlocks(ranges)
 	}

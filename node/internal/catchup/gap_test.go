@@ -63,6 +63,38 @@ func TestBackfillFetchesOnlyGaps(t *testing.T) {
 	}
 }
 
+// A peer that has pruned the previous events can still prove that its oldest blocks emitted none, and so can the node
+// that has backfilled from it.
+func TestEventsFromPrunedPeer(t *testing.T) {
+	const base = 50
+	blocks, peer := storetest.Chain(100), storetest.Open(t, vfs.NewMem())
+	sold := []block.Event{{Type: "sold", Fields: []byte(`{}`)}}
+	pruned := &block.Events{Height: 10, List: sold}
+	latest := &block.Events{Height: 95, Previous: pruned.Hash(), List: sold}
+	storetest.WriteChain(t, peer, blocks)
+	storetest.Write(t, peer, blockstore.Batch{
+		Results: []block.Result{{Height: pruned.Height, Events: pruned}, {Height: latest.Height, Events: latest}},
+	})
+	storetest.Prune(t, peer, base)
+	members := oldEvents{newest: latest.Hash(), ask: func(_ string, _, to block.Height) (all []*block.Events, _ error) {
+		for e, err := range peer.EventsBelow(to + 1) {
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, e)
+		}
+		return all, nil
+	}}
+	for generation := range 2 {
+		s := installedStore(t, blocks, base)
+		_, err := NewBackfill(Deps{Store: s, Chain: members, Archive: members}).nextEvents(t.Context())
+		if err != nil || s.HistoryBase() != base {
+			t.Fatalf("generation %d: events start at block %d, %v", generation, s.HistoryBase(), err)
+		}
+		peer = s
+	}
+}
+
 // staleChain is a final chain that has not switched to an installed snapshot yet, and has seen no events.
 type staleChain struct{ Chain }
 
