@@ -104,7 +104,7 @@ func (n *loopObserver) Event(e replication.Event) {
 			e.Peer, e.Ref.Height), execution.TroubleLasts)
 	case replication.EventSnapshotInstalled:
 		about(n.log.Info()).Uint64("term", uint64(e.CTerm)).
-			Msg("installed snapshot; the local chain now starts at this committed block")
+			Msg("installed snapshot; the local chain continues from this committed block")
 	case replication.EventPruned:
 		n.base.Installer.Pruned(e.Ref.Height, string(e.Peer))
 	case replication.EventNotReproduced:

@@ -150,7 +150,7 @@ func removeData(ctx context.Context, n *launch.Node) error {
 // installs returns the number of snapshots that a node has installed, according to its log.
 func installs(n *launch.Node) int {
 	log, _ := os.ReadFile(n.Log) // a missing log counts as no snapshots
-	return strings.Count(string(log), "installed snapshot; the local chain now starts at this committed block")
+	return strings.Count(string(log), "installed snapshot; the local chain continues from this committed block")
 }
 
 // logErrors returns the first maxLogErrors error lines in the nodes' logs.
