@@ -272,6 +272,20 @@ func TestDetachedFork(t *testing.T) {
 	l.checkPrepended(t, s, 1)
 }
 
+// A backfill does not replace the events that precede a detached range.
+func TestOlderEventsSurviveBackfill(t *testing.T) {
+	l := emptyLedger(10)
+	s := l.storeUpTo(t, vfs.NewMem(), 4)
+	installEmpty(t, s, l.blocks[5], false) // provides the checkpoint that pruning requires
+	pruneBelow(t, s, 3)
+	installEmpty(t, s, l.blocks[10], false)
+	must(t, s.PrependEvents(11, []*block.Events{eventsAt(9)}))
+	must(t, s.PrependBlocks(l.finals(6, 9)))
+	if events := eventsBelow(t, s, 3); len(events) != 1 || events[0].Height != 2 {
+		t.Errorf("events below the base: %+v", events)
+	}
+}
+
 func TestInstallDiscardsHistoryOnRequest(t *testing.T) {
 	l, fs := emptyLedger(10), vfs.NewMem()
 	s := l.storeUpTo(t, fs, 4)
