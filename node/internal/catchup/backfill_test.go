@@ -92,6 +92,16 @@ func TestBackfillOfUnsavedBlocks(t *testing.T) {
 	}
 }
 
+func TestBackfillOfUnindexedBlocks(t *testing.T) {
+	blocks := storetest.Chain(100)
+	s := installedStore(t, blocks, 90)
+	members := oldEvents{Archive: oldBlocks{blocks: blocks}, retainFrom: 80, indexed: 40}
+	_, err := NewBackfill(Deps{Store: s, Chain: members, Archive: members}).nextBlocks(t.Context())
+	if err != nil || s.Base() != members.indexed {
+		t.Errorf("backfilled down to block %d, %v; want %d", s.Base(), err, members.indexed)
+	}
+}
+
 // TestBackfill verifies that missing blocks are fetched down to the retention limit, or down to the oldest block that a
 // member still has.
 func TestBackfill(t *testing.T) {

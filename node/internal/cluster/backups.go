@@ -102,13 +102,27 @@ func (b *Backups) Awaited() (block.Height, bool) {
 	}
 	// A backup can save only blocks whose events this node still has. The relevant saved range is therefore the last
 	// range that starts at or below the lowest such block.
-	lowest := b.cfg.Store.HistoryBase()
+	lowest := oldestWithEvents(b.cfg.Store.Inventory())
 	for _, saved := range slices.Backward(b.Record().Saved) {
 		if saved.From <= lowest {
 			return saved.To + 1, true
 		}
 	}
 	return 1, true
+}
+
+// oldestWithEvents returns the height of the oldest stored block whose events are known, even if it lies below a gap.
+func oldestWithEvents(stored blockstore.Inventory) block.Height {
+	h := max(stored.Base, 1)
+	if len(stored.Detached) > 0 {
+		h = stored.Detached[0].First
+	}
+	for _, gap := range stored.EventGaps {
+		if gap.Contains(h) {
+			h = gap.Last + 1
+		}
+	}
+	return h
 }
 
 // Problems reports a health problem if the last backup failed, could not delete old states, or is too old.

@@ -360,3 +360,11 @@ func (f *FinalChain) StoreState() { wait.Wake(f.stateWanted) }
 // KeepBlocksAbove prevents the blocks above height h, and their events, from being pruned. Each call replaces the
 // previous height.
 func (f *FinalChain) KeepBlocksAbove(h block.Height) { f.needed.Store(&h) }
+
+// KeptAbove returns the height from the latest call of KeepBlocksAbove, or false if there was no such call.
+func (f *FinalChain) KeptAbove() (block.Height, bool) {
+	if h := f.needed.Load(); h != nil {
+		return *h, true
+	}
+	return 0, false
+}

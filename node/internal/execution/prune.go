@@ -98,8 +98,8 @@ func (c *checkpointer) pruneBlocks(ctx context.Context) error {
 // neededFrom returns the lowest height that a checkpoint, an indexer or a backup needs, regardless of its age.
 func (c *checkpointer) neededFrom() block.Height {
 	lowest := max(*c.replayFrom, c.cfg.Store.Base()) // a checkpoint below the base cannot be replayed anyway
-	if indexed := c.final.needed.Load(); indexed != nil {
-		lowest = min(lowest, *indexed)
+	if indexed, found := c.final.KeptAbove(); found {
+		lowest = min(lowest, indexed)
 	}
 	if c.cfg.Backups != nil {
 		if unsaved, found := c.cfg.Backups.Awaited(); found {

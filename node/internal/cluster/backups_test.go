@@ -1,0 +1,29 @@
+package cluster
+
+import (
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/api"
+)
+
+// A backup of the blocks above a snapshot does not release the unsaved blocks from before the install.
+func TestBackupsAwaitDetachedBlocks(t *testing.T) {
+	blocks, store := storetest.Chain(30), storetest.Open(t, vfs.NewMem())
+	storetest.WriteChain(t, store, blocks[:21])
+	storetest.Install(t, store, blocks[30])
+	monitor := health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())
+	b := NewBackups(BackupsConfig{Disk: vfs.NewMem(), Store: store, Monitor: monitor})
+	b.Expect(true)
+	if err := b.SetRecord(api.BackupRecord{Saved: []api.HeightRange{{From: 1, To: 10}, {From: 31, To: 40}}}); err != nil {
+		t.Fatal(err)
+	}
+	if unsaved, found := b.Awaited(); !found || unsaved != 11 {
+		t.Errorf("Awaited() = %d, %t; want block 11", unsaved, found)
+	}
+}
