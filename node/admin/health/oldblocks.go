@@ -236,7 +236,7 @@ func backfillNotes(c *api.Cluster, nodes []api.ClusterMember) (notes []string) {
 
 // MayLoseBlocks returns an error if member id may hold the last copy of blocks or events, judged by its last report
 // (see [UniqueHistory]). If node c.Node has received no report since it started, MayLoseBlocks assumes that the member
-// retains the whole chain, apart from an accepted loss.
+// retains the whole chain.
 func MayLoseBlocks(c *api.Cluster, id string) error {
 	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
 	if i < 0 {
@@ -244,7 +244,7 @@ func MayLoseBlocks(c *api.Cluster, id string) error {
 	}
 	m := c.Members[i]
 	if m.HeardMs < 0 {
-		if unique := UniqueHistory(c, id, UnknownHistory(c), c.Height); unique != "" {
+		if unique := UniqueHistory(c, id, UnknownHistory(), c.Height); unique != "" {
 			return fmt.Errorf("%s has not reported since %s started, and may be the only member that stores %s: "+
 				"start it", id, c.Node, unique)
 		}
@@ -254,11 +254,9 @@ func MayLoseBlocks(c *api.Cluster, id string) error {
 	return nil
 }
 
-// UnknownHistory returns the most that a node of c could store and retain.
-func UnknownHistory(c *api.Cluster) api.StoredHistory {
-	base := max(c.AcceptedLoss.BlocksBelow, 1)
-	return api.StoredHistory{Base: base, OldestEvents: max(base, c.AcceptedLoss.EventsBelow)}
-}
+// UnknownHistory returns the most that a node could store and retain. An accepted loss does not limit this, because the
+// node may store blocks below the lost range.
+func UnknownHistory() api.StoredHistory { return api.StoredHistory{Base: 1, OldestEvents: 1} }
 
 // UniqueHistory describes the blocks or events that would be lost with the data directory of the member or replica id,
 // which contains own and ends at the given height. It returns "" if the other responding members store everything that
@@ -267,7 +265,8 @@ func UniqueHistory(c *api.Cluster, id string, own api.StoredHistory, height bloc
 	if own.Base == 0 {
 		return ""
 	}
-	hs := holdersOf(c, id)
+	// A member that is shutting down may be about to lose its data directory too.
+	hs := slices.DeleteFunc(holdersOf(c, id), func(m api.ClusterMember) bool { return m.Stopping })
 	from := min(hs.retained(), hs.retainedBy(own))
 	unique := func(c content, from block.Height) (ranges []api.HeightRange) {
 		stored, served := hs.stored(c), hs.served(c)

@@ -101,7 +101,7 @@ func TestMayLoseBlocksWithoutReport(t *testing.T) {
 		"the other lacks blocks":   {api.StoredHistory{Base: 50}, 0, true},
 		"the other lacks events":   {api.StoredHistory{Base: 1, EventGaps: span(1, 9)}, 0, true},
 		"the other prunes":         {pruned(50), 0, true},
-		"the loss was accepted":    {api.StoredHistory{Base: 50}, 50, false},
+		"the loss was accepted":    {api.StoredHistory{Base: 50}, 50, true},
 	} {
 		c := storing(histories{{}, x.other})
 		c.Members[0].Alive, c.Members[0].HeardMs = false, -1

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -106,14 +107,12 @@ func (m *Membership) changeAsLeader(ctx context.Context, req api.MemberRequest) 
 	case api.MemberAdd, api.MemberReplace:
 		return m.add(ctx, req)
 	case api.MemberRemove, api.MemberLeave:
-		if req.Op == api.MemberRemove && !req.Force {
-			if err := health.MayLoseBlocks(new(m.cfg.Reports.Cluster()), req.ID); err != nil {
-				return api.Rejected(err.Error() + ", or use --force if they may be lost")
-			}
-		}
+		reports := m.cfg.Reports.Cluster()
 		// The election runs this check just before it applies the change, because other members may have been removed
 		// while the request was queued (PROTOCOL R14).
-		check := func(cfg core.Configuration) error { return checkRemovable(cfg, req) }
+		check := func(cfg core.Configuration) error {
+			return cmp.Or(checkHistoryKept(cfg, reports, req), checkRemovable(cfg, req))
+		}
 		if req.Op == api.MemberLeave {
 			return m.cfg.Election.LeaveMember(ctx, id, check)
 		}
@@ -122,6 +121,21 @@ func (m *Membership) changeAsLeader(ctx context.Context, req api.MemberRequest) 
 		return m.cfg.Election.PromoteMember(ctx, id)
 	}
 	return api.Malformed(fmt.Sprintf("unknown operation %.32q", req.Op))
+}
+
+// checkHistoryKept refuses the unforced removal of a member that may store history that the other members of cfg lack.
+func checkHistoryKept(cfg core.Configuration, reports api.Cluster, req api.MemberRequest) error {
+	if req.Op != api.MemberRemove || req.Force {
+		return nil
+	}
+	reports.Members = slices.DeleteFunc(slices.Clone(reports.Members), func(m api.ClusterMember) bool {
+		_, isMember := cfg.Member(core.NodeID(m.ID))
+		return !isMember
+	})
+	if err := health.MayLoseBlocks(&reports, req.ID); err != nil {
+		return api.Rejected(err.Error() + ", or use --force if they may be lost")
+	}
+	return nil
 }
 
 func (m *Membership) add(ctx context.Context, req api.MemberRequest) error {

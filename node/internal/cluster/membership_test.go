@@ -230,6 +230,15 @@ func TestOldBlocksAreNotRemoved(t *testing.T) {
 	}
 }
 
+// Two members that are removed concurrently cannot rely on each other's copy of the old blocks.
+func TestConcurrentRemovalsKeepOldBlocks(t *testing.T) {
+	m, election, _, _ := newMembership(5)
+	m.cfg.Reports = bases{80, 80, 80, 1, 1}
+	election.meanwhile = func() { election.cfg.Members = election.cfg.Members[:4] }
+	err := m.Change(t.Context(), api.MemberRequest{Op: api.MemberRemove, ID: "node4"})
+	wantStatus(t, err, 422, "only node4 stores blocks 1 to 79")
+}
+
 // removeWhileAnotherLeaves removes one of three voters while another voter leaves. Either change on its own would leave
 // two voters.
 func removeWhileAnotherLeaves(t *testing.T, prepare func(*Membership)) (*fakeElection, error) {

@@ -117,7 +117,7 @@ func readLocalHistory(cfg *config.Config) localHistory {
 func (h localHistory) unique(c *api.Cluster) string {
 	stored, height := h.stored, h.height
 	if h.unreadable {
-		stored, height = health.UnknownHistory(c), c.Height
+		stored, height = health.UnknownHistory(), c.Height
 		if m, found := MemberOf(c, h.id); found && m.HeardMs >= 0 {
 			stored = m.StoredHistory
 		}
