@@ -2,12 +2,10 @@ package node
 
 import (
 	"context"
-	"io"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/catchup"
 )
 
 // maxBackupClockOffset is how far a node's clock may deviate from the cluster time for the node to take a scheduled
@@ -39,9 +37,4 @@ func (n *Node) BackupStatus(context.Context) (api.BackupStatus, error) {
 // RecordBackup implements server.Backups.
 func (n *Node) RecordBackup(_ context.Context, r api.BackupRecord) error {
 	return n.backups.SetRecord(r)
-}
-
-// ImportHistory implements server.Backups.
-func (n *Node) ImportHistory(ctx context.Context, r io.Reader) (api.ImportedHistory, error) {
-	return catchup.Import(ctx, n.base.CatchupDeps(), r)
 }

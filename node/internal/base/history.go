@@ -2,11 +2,13 @@ package base
 
 import (
 	"context"
+	"io"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/catchup"
 	"github.com/baton-ha/baton/raftify/wait"
 )
 
@@ -52,4 +54,9 @@ func (b *Base) sampleHistory() {
 		s.oldestEvents = 1
 	}
 	b.historySample.Store(s)
+}
+
+// ImportHistory adds older blocks and events from a history file; see [catchup.Import].
+func (b *Backend) ImportHistory(ctx context.Context, r io.Reader) (api.ImportedHistory, error) {
+	return catchup.Import(ctx, b.base.CatchupDeps(), r)
 }

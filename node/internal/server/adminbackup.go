@@ -20,9 +20,6 @@ type Backups interface {
 	// ExportHistory writes a range of final blocks in the history format of package archive. If the range is larger
 	// than 32 MiB, it writes only the most recent 32 MiB.
 	ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error
-	// ImportHistory reads a history (see ExportHistory), and backfills the blocks and events that precede the node's
-	// oldest stored block.
-	ImportHistory(ctx context.Context, r io.Reader) (api.ImportedHistory, error)
 }
 
 // getBackup handles GET /backup.
@@ -73,11 +70,7 @@ func (a *Admin) getHistory(w http.ResponseWriter, r *http.Request) error {
 // postHistory handles POST /history. It responds once the blocks in the request body have been imported, which may
 // take hours.
 func (a *Admin) postHistory(w http.ResponseWriter, r *http.Request) error {
-	o, err := a.operator()
-	if err != nil {
-		return err
-	}
 	a.router.readDeadline(w, time.Time{})
-	imported, err := o.ImportHistory(r.Context(), r.Body)
+	imported, err := a.backend.ImportHistory(r.Context(), r.Body)
 	return a.router.reply(w, imported, err)
 }

@@ -114,6 +114,9 @@ type AdminBackend interface {
 	// RehearseUpgrade re-executes the most recent blocks with another code version, and reports how the results
 	// differ. If the rehearsal is not possible, an [*api.Error] gives the reason.
 	RehearseUpgrade(ctx context.Context, req api.RehearsalRequest) (api.Rehearsal, error)
+	// ImportHistory reads a history file (see [Backups.ExportHistory]), and adds the blocks and events that precede the
+	// oldest block that the node serves.
+	ImportHistory(ctx context.Context, r io.Reader) (api.ImportedHistory, error)
 	// Signers is the same as [Backend.Signers].
 	Signers() block.Signers
 	// PrepareRotation generates a new processor key and returns its grant. If forRoot is true, the grant is left

@@ -465,3 +465,7 @@ func requestOf(t *testing.T, tx *block.Tx) string {
 	}
 	return string(data)
 }
+
+func (*backend) ImportHistory(context.Context, io.Reader) (api.ImportedHistory, error) {
+	return api.ImportedHistory{}, errors.ErrUnsupported
+}
