@@ -72,7 +72,8 @@ func ExportDirHistory(
 	ranges := append(dir.Detached(), blockstore.Range{First: dir.Base(), Last: dir.Signed()})
 	for _, r := range slices.Backward(ranges) {
 		wanted := blockstore.Range{First: max(from, r.First), Last: min(cmp.Or(to, r.Last), r.Last)}
-		if err := out.copyRange(ctx, dir.RangeAt(r.First), signers, wanted, math.MaxInt); err != nil {
+		view, keys := OpenRange(dir, r.First, signers)
+		if err := out.copyRange(ctx, view, keys, wanted, math.MaxInt); err != nil {
 			return Summary{}, err
 		}
 	}

@@ -92,7 +92,12 @@ func TestExportDetachedRange(t *testing.T) {
 	if _, err := Export(t.Context(), io.Discard, dir, keys, Range{}); !errors.Is(err, blockstore.ErrPruned) {
 		t.Errorf("export across the gap: %v", err)
 	}
-	if sum, err := Export(t.Context(), io.Discard, dir.RangeAt(2), keys, Range{From: 2}); err != nil || sum.To != 3 {
+	// The latest blocks may be on a fork that replaced the key at a height within the detached range.
+	rotated := keys
+	rotated.Rotations = make([]block.Rotation, 1)
+	rotated.Rotations[0].From = 3
+	view, viewKeys := OpenRange(dir, 2, rotated)
+	if sum, err := Export(t.Context(), io.Discard, view, viewKeys, Range{From: 2}); err != nil || sum.To != 3 {
 		t.Errorf("export of the detached range: %+v, %v", sum, err)
 	}
 

@@ -43,6 +43,25 @@ func StoredSigners(src Source, first block.Signers, upTo block.Height) (block.Si
 	return signers, damage
 }
 
+// OpenRange returns the range of a directory that contains height h (see [blockstore.Reader.RangeAt]), and the keys
+// that verify it. signers are the keys of the directory's latest blocks. A detached range may be on a fork that lacks
+// their latest rotations, because a recovery often replaces the processor key.
+func OpenRange(dir *blockstore.Reader, h block.Height, signers block.Signers) (*blockstore.Reader, block.Signers) {
+	view := dir.RangeAt(h)
+	last, err := view.Final(view.Signed())
+	if view == dir || err != nil {
+		return view, signers
+	}
+	for n := len(signers.Rotations); n >= 0; n-- {
+		older := signers
+		older.Rotations = signers.Rotations[:n:n]
+		if older.Verify(view.Signed(), last.Block.Hash(), last.Signature) {
+			return view, older
+		}
+	}
+	return view, signers
+}
+
 // stateSigners returns known, extended with the key rotations recorded in the state at checkpoint cp.
 func stateSigners(
 	store merkle.NodeStore, cp blockstore.Checkpoint, known block.Signers, genesis block.Hash,

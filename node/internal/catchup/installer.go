@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/wait"
@@ -195,7 +196,8 @@ func (i *Installer) Run(ctx context.Context) {
 				retry = firstRetry
 			case ctx.Err() != nil:
 				return
-			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, blockstore.ErrFailed):
+			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, blockstore.ErrFailed),
+				errors.Is(err, execution.ErrOtherHistory):
 				i.deps.Owner.Fail(err)
 				return
 			// The members have been asked to store a newer snapshot, so retry soon without backing off.

@@ -45,6 +45,7 @@ type follower struct {
 	refused         block.Height // height of a block that this node failed to reproduce
 
 	extending sync.Mutex // held while the chain is extended or replaced
+	forked    error      // why the chain can never be extended again, or nil; guarded by extending
 }
 
 // want tells the follower that height h is final on another node and should be fetched. It does not block.
@@ -140,6 +141,9 @@ func (f *follower) extend(ctx context.Context, b block.Final) (more bool, err er
 		return false, nil
 	}
 	err = f.chain.Add(ctx, b)
+	if errors.Is(err, execution.ErrOtherHistory) {
+		f.forked = err
+	}
 	if errors.Is(err, chain.ErrNondeterministic) {
 		f.mu.Lock()
 		f.refused = b.Block.Header.Height
@@ -154,6 +158,9 @@ func (f *follower) extend(ctx context.Context, b block.Final) (more bool, err er
 func (f *follower) ReplaceChain(_ context.Context, s *blockstore.SnapshotInstall) error {
 	f.extending.Lock()
 	defer f.extending.Unlock()
+	if f.forked != nil {
+		return f.forked // leave the lost blocks where the operator expects to find them (PROTOCOL F5)
+	}
 	if h := s.Final.Block.Header.Height; h <= f.chain.Final().Height() {
 		return fmt.Errorf("the snapshot at block %d is not newer than this node's chain", h)
 	}

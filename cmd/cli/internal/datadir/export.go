@@ -19,11 +19,11 @@ import (
 func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (archive.Summary, error) {
 	return createExport(out, func(f *os.File) (archive.Summary, error) {
 		s, err := d.exportStopped(ctx, f, func(w io.Writer, reader *blockstore.Reader) (archive.Summary, error) {
-			src := reader
+			signers := d.Signers(reader)
 			if !r.State {
-				src = reader.RangeAt(r.From)
+				reader, signers = archive.OpenRange(reader, r.From, signers)
 			}
-			return archive.Export(ctx, w, src, d.Signers(reader), r)
+			return archive.Export(ctx, w, reader, signers, r)
 		})
 		if errors.Is(err, blockstore.ErrInUse) {
 			return exportRunning(ctx, f, d.Path, r)
