@@ -101,6 +101,32 @@ func TestReceiptsAreKeptForATime(t *testing.T) {
 	})
 }
 
+// A receipt within the retention period survives, with its events, when each node of a pruned cluster gets a new disk.
+func TestReceiptsSurviveNewDisks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, lead := running(t, 3, func(cfg *Config) { cfg.Retention = settings.UnsafeRetention(5 * time.Second) })
+		c.pay(lead, 10)
+		time.Sleep(6 * time.Second) // lets those blocks expire, in virtual time
+		want, err := c.nodes[lead].Submit(within(t), c.transfer(3, 0, pub(c.users[1]), "1"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.pay(lead, 100)
+		for i := range c.nodes {
+			c.until("old blocks are pruned", func() bool { return c.nodes[i].store.Base() > 1 })
+			c.stop(i)
+			c.fresh(i)
+			c.start(i)
+			c.caughtUp(i, want.Height+100)
+			c.until("the backfill ends", func() bool { return c.nodes[i].store.HistoryBase() < want.Height })
+			c.untilVoters(0, 1, 2)
+		}
+		if got, _, err := c.nodes[0].Receipt(within(t), want.Hash); err != nil || got != want {
+			t.Errorf("receipt is %+v, %v; want %+v", got, err, want)
+		}
+	})
+}
+
 func TestProcessorKeepsBlocksForADay(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.Retention.Period = settings.Duration(23 * time.Hour)

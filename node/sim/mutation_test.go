@@ -22,7 +22,7 @@ func TestMutationSimulation(t *testing.T) {
 		{"R10-holders", "I7: ", []uint64{1, 2}},
 		{"R10-self", "I10: ", []uint64{8, 13, 14}},
 		{"R12-early", "I10: ", []uint64{1, 2}},
-		{"R32-discard", "I22: ", []uint64{2, 3}},
+		{"R28-discard", "I22: ", []uint64{2, 3}},
 		{"T-any-copy", "I18: ", []uint64{9, 20, 37}},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -97,7 +97,7 @@ func TestMutationDated(t *testing.T) {
 // TestMutationRollingReboot checks that if installs delete the old chain, a rolling reboot erases the first payment
 // from every node.
 func TestMutationRollingReboot(t *testing.T) {
-	problems := problemsWith(t, &Plan{Nodes: 3, SlowBackfill: true}, rollingReboot, "R32-discard")
+	problems := problemsWith(t, &Plan{Nodes: 3, SlowBackfill: true}, rollingReboot, "R28-discard")
 	for _, id := range []string{"node1", "node2", "node3"} {
 		for _, want := range []string{
 			"I22: " + id, id + " lacks the first block", id + " lacks the first receipt", id + " lacks the first events",

@@ -95,7 +95,7 @@ func (r run) plan() *Plan {
 	// Exclude the newer fault kinds, which would change the plans of the seeds that are known to catch each mutation.
 	if r.rules != "" {
 		plan = DrawPlan(r.seed, *virtual, "clock-years-ahead", "late-client")
-		plan.SlowBackfill = r.rules == "R32-discard" // only this mutation needs installs
+		plan.SlowBackfill = r.rules == "R28-discard" // only this mutation needs installs
 	}
 	if r.operator {
 		plan = DrawOperatorPlan(r.seed)

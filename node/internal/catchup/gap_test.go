@@ -6,12 +6,17 @@ import (
 	"iter"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/storetest"
+	"github.com/baton-ha/baton/node/admin/health"
+	"github.com/baton-ha/baton/node/internal/execution"
 )
 
 // recordingArchive records the ranges of blocks that are requested from it.
@@ -93,6 +98,29 @@ func TestEventsFromPrunedPeer(t *testing.T) {
 		}
 		peer = s
 	}
+}
+
+// failedNode records the error that stopped a node.
+type failedNode struct{ err error }
+
+func (n *failedNode) Fail(err error) { n.err = err }
+
+// If the blocks from before an install turn out to be on another fork, the node keeps them and stops.
+func TestBackfillStopsOnFork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		blocks, s := storetest.Chain(100), storetest.Open(t, vfs.NewMem())
+		lost := block.New(blocks[50].Header, nil)
+		storetest.WriteChain(t, s, append(slices.Clone(blocks[:50]), lost))
+		storetest.Install(t, s, blocks[100])
+		members, node := oldEvents{Archive: oldBlocks{blocks: blocks}}, &failedNode{}
+		monitor := health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())
+		ctx, cancel := context.WithTimeout(t.Context(), backfillRetry) // in virtual time
+		defer cancel()
+		NewBackfill(Deps{Store: s, Chain: members, Archive: members, Monitor: monitor, Owner: node}).Run(ctx)
+		if !errors.Is(node.err, execution.ErrOtherHistory) || s.Base() != 51 || len(s.Detached()) != 1 {
+			t.Errorf("base %d, detached %v, failure %v", s.Base(), s.Detached(), node.err)
+		}
+	})
 }
 
 // staleChain is a final chain that has not switched to an installed snapshot yet, and has seen no events.
