@@ -242,7 +242,8 @@ func (t *Tracker) unparsed(ctx context.Context, raw *block.Tx, refusal error) (a
 		return api.Receipt{}, t.cfg.Reader.ClientError(st, err)
 	}
 	if nonce.Nonce < next {
-		if r, found, err := t.receiptOfUsedNonce(ctx, raw.Hash(), nonce, 0); found || err != nil {
+		// If the receipt is gone, report the fault. Unlike a 409, it never counts as proof (PROTOCOL T7).
+		if r, found, err := t.receiptOfUsedNonce(ctx, raw.Hash(), nonce, 0); found || err != nil && !isGone(err) {
 			return r, err
 		}
 	}
@@ -375,6 +376,12 @@ func (t *Tracker) receiptOfUsedNonce(
 		err = api.ReceiptGone()
 	}
 	return r, found, err
+}
+
+// isGone reports whether err is the API error receipt_gone.
+func isGone(err error) bool {
+	e, ok := errors.AsType[*api.Error](err)
+	return ok && e.Code == api.CodeReceiptGone
 }
 
 // Finalized responds to the clients whose transactions are in the new final block b, and settles the rejections that

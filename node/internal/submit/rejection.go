@@ -174,8 +174,7 @@ const askAgainAfter = 300 * time.Millisecond
 func (t *Tracker) askReceipt(p *pending, r *peerapi.Rejection) {
 	for {
 		receipt, included, err := t.receiptOfUsedNonce(t.ctx, r.Hash, p.tx.AccountNonce(), p.unusedAt)
-		answer, _ := errors.AsType[*api.Error](err)
-		gone := answer != nil && answer.Code == api.CodeReceiptGone
+		gone := isGone(err)
 		decided := err == nil || gone
 		t.mu.Lock()
 		waiting := t.pending[r.Hash] == p && p.rejection == r

@@ -2,6 +2,7 @@ package submit
 
 import (
 	"bytes"
+	"errors"
 	"testing"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/catchup/repair"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -270,6 +272,15 @@ func TestReceiptOfAnOldVersion(t *testing.T) {
 	b.receipts = func(block.Hash) (api.Receipt, bool, error) { return api.Receipt{Height: 1}, true, nil }
 	if r, err := b.submitOne(old); err != nil || r.Height != 1 {
 		t.Errorf("with the receipt on another member: %+v, %v", r, err)
+	}
+	for cause, want := range map[error]*api.Error{
+		repair.ErrReceiptGone: api.Malformed(""), repair.ErrHistoryUnavailable: api.UnknownOutcome(),
+	} {
+		b.receipts = func(block.Hash) (api.Receipt, bool, error) { return api.Receipt{}, false, cause }
+		_, err := b.submitOne(old)
+		if got, ok := errors.AsType[*api.Error](err); !ok || got.Code != want.Code {
+			t.Errorf("%v: got %v, want %s", cause, err, want.Code)
+		}
 	}
 }
 
