@@ -217,6 +217,16 @@ func BackfillRemaining(c *api.Cluster, own api.StoredHistory) (blocks block.Heig
 	return blocks
 }
 
+// MayBackfillEvents reports whether a node may still obtain, from the members of c, events that it lacks within its
+// retention period. It returns false once all members respond and have nothing left to supply.
+func MayBackfillEvents(c *api.Cluster, own api.StoredHistory) bool {
+	hs := holdersOf(c, "")
+	silent := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return !responds(m) })
+	// BackfillRemaining ignores the blocks below the oldest events, but a complete history accounts for those too.
+	complete := len(uncovered(1, noHeight, hs.stored(withEvents))) == 0
+	return len(hs) == 0 || silent || complete || BackfillRemaining(c, own) > 0
+}
+
 // backfillNotes returns a note for each of the given nodes that is backfilling, or has a gap that it cannot fill.
 func backfillNotes(c *api.Cluster, nodes []api.ClusterMember) (notes []string) {
 	for _, m := range nodes {

@@ -202,3 +202,26 @@ func TestBackfillNotes(t *testing.T) {
 		}
 	}
 }
+
+func TestMayBackfillEvents(t *testing.T) {
+	eventsFrom := func(h block.Height) api.StoredHistory {
+		return api.StoredHistory{Base: 1, OldestEvents: h, EventGaps: []api.HeightRange{{From: 1, To: h - 1}}}
+	}
+	for name, test := range map[string]struct {
+		member      api.StoredHistory
+		alive, want bool
+	}{
+		"the member lacks the same events":  {eventsFrom(50), true, false},
+		"the member is down":                {eventsFrom(50), false, true},
+		"the member stores older events":    {eventsFrom(20), true, true},
+		"the chain emitted no older events": {api.StoredHistory{Base: 1, OldestEvents: 50}, true, true},
+	} {
+		c := api.Cluster{Members: []api.ClusterMember{
+			{ID: "node1", Alive: true, NodeReport: api.NodeReport{Height: 99, StoredHistory: eventsFrom(50)}},
+			{ID: "node2", Alive: test.alive, NodeReport: api.NodeReport{Height: 99, StoredHistory: test.member}},
+		}}
+		if got := MayBackfillEvents(&c, eventsFrom(50)); got != test.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}

@@ -12,7 +12,9 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/node/settings"
 )
 
 // TestUpstreamWithGap verifies that a replica distinguishes history that the processors have lost from history that
@@ -58,6 +60,38 @@ func TestUpstreamWithGap(t *testing.T) {
 		}
 		if e, err := p.Extent(ctx, url, detached); err == nil {
 			t.Errorf("detached block: %+v", e)
+		}
+	})
+}
+
+// TestExpiredEvents verifies that a replica does not wait for events that it has pruned, even if a processor is down.
+func TestExpiredEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, 1)
+		cfg := w.config("replica1")
+		cfg.Retention.Period, cfg.State.Keep = settings.Duration(time.Second), 2
+		r := w.start(cfg)
+		w.ready(r)
+		tx := w.transfer("ann", 0)
+		want, err := r.api.Submit(t.Context(), tx)
+		if err != nil || want.Events == "" {
+			t.Fatalf("first receipt: %+v, %v", want, err)
+		}
+		for range 40 {
+			<-time.After(100 * time.Millisecond)
+			w.pay()
+		}
+		w.until("the block is pruned", func() bool { return r.Base().Store.Base() > want.Height })
+		want.Events = ""
+		if got, _, err := r.Receipt(t.Context(), tx.Hash()); err != nil || got != want {
+			t.Errorf("lookup: %+v, %v", got, err)
+		}
+		if got, err := r.Submit(t.Context(), tx); err != nil || got != want {
+			t.Errorf("resend: %+v, %v", got, err)
+		}
+		w.Stop(0)
+		if _, err := r.Events(t.Context(), want.Height); !client.IsCode(err, api.CodeNotFound) {
+			t.Errorf("events: %v", err)
 		}
 	})
 }

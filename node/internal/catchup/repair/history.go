@@ -3,6 +3,7 @@ package repair
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -17,6 +18,10 @@ var ErrHistoryUnavailable = errors.New("the required history is temporarily unav
 // ErrEventsGone is returned when no member has the events of a block, so it is unknown whether the block emitted any.
 // The events have either been pruned or not yet been imported after a restore.
 var ErrEventsGone = errors.New("the block's events are not available on any member")
+
+// ErrEventsExpired is the ErrEventsGone of a replica for a block that is older than its retention period. A replica
+// cannot verify such events, so it does not matter whether a member stores them.
+var ErrEventsExpired = fmt.Errorf("%w in a form that this replica can verify", ErrEventsGone)
 
 const (
 	// remoteSlots limits the number of concurrent lookups on other members, and remoteTimeout limits the duration of
@@ -95,7 +100,7 @@ func (h *History) Events(ctx context.Context, height block.Height) (*block.Event
 		return nil, err
 	}
 	defer release()
-	if e, err := h.fetchEvents(ctx, height); !errors.Is(err, ErrEventsGone) {
+	if e, err := h.fetchEvents(ctx, height); !errors.Is(err, ErrEventsGone) || errors.Is(err, ErrEventsExpired) {
 		return e, err
 	}
 	stored, ok := h.collectExtents(ctx, height)
@@ -123,8 +128,8 @@ func (h *History) fetchEvents(ctx context.Context, height block.Height) (*block.
 	failure := ErrEventsGone
 	for _, id := range h.others.IDs() {
 		e, err := h.others.Events(ctx, id, height)
-		if err == nil {
-			return e, nil
+		if err == nil || errors.Is(err, ErrEventsExpired) {
+			return e, err
 		}
 		if !errors.Is(err, blockstore.ErrNoEvents) {
 			failure = ErrHistoryUnavailable
