@@ -119,7 +119,7 @@ func (s *Scrubber) Pass(ctx context.Context) error {
 	s.position.Height = min(cmp.Or(s.position.Height, top), top)
 	var want block.Hash
 	var blockErr error
-	for ctx.Err() == nil && s.position.Height >= max(s.store.Base(), 1) {
+	for ctx.Err() == nil && s.awaitNextBlock(ctx) {
 		if parent, ok := s.scanToSample(ctx, top, want); ok {
 			want = parent
 			continue
@@ -142,6 +142,30 @@ func (s *Scrubber) Pass(ctx context.Context) error {
 	s.position = blockstore.ScrubPosition{Pass: s.position.Pass + 1}
 	_, err := s.scrubBlock(ctx, 0, s.genesis)
 	return errors.Join(stateErr, blockErr, err)
+}
+
+// backfillTimeout is how long a pass waits for a backfill that makes no progress.
+const backfillTimeout = 10 * time.Minute
+
+// awaitNextBlock reports whether the pass has another block to check. If a snapshot install has detached the remaining
+// blocks, it waits for the backfill, because a pass that started over after every install might never reach them. It
+// gives up if the backfill stalls, so that a permanent gap does not keep the later blocks from being scrubbed.
+func (s *Scrubber) awaitNextBlock(ctx context.Context) bool {
+	h := s.position.Height
+	for previous := block.Height(0); h > 0; {
+		base := s.store.Base()
+		if h >= base {
+			return true
+		}
+		if detached := s.store.Detached(); base == previous || len(detached) == 0 || h < detached[0].First {
+			return h >= s.store.Base() // the backfill may have just finished
+		}
+		previous = base
+		if !wait.Sleep(ctx, min(backfillTimeout, s.cfg.Interval.Std())) {
+			break
+		}
+	}
+	return false
 }
 
 // scanToSample advances over the old blocks above this pass's next sample, and returns the hash of that sample. want is

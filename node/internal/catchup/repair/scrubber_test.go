@@ -220,3 +220,30 @@ func TestScrubState(t *testing.T) {
 		}
 	})
 }
+
+// TestScrubAcrossInstall verifies that a pass waits for a slow backfill to link its remaining blocks, but ends if the
+// gap is permanent.
+func TestScrubAcrossInstall(t *testing.T) {
+	for _, backfill := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			const oldTip, installed = 5, 10
+			blocks := storetest.Chain(installed)
+			s := damaged(t, blocks[:oldTip+1], func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
+			r := newFakeNode(s, blocks).repairer()
+			scrubber := NewScrubber(settings.Default().Scrub, r, blocks[0].Hash())
+			scrubber.position.Height = oldTip - 1
+			storetest.Install(t, s, blocks[installed])
+			done := make(chan error)
+			go func() { done <- scrubber.Pass(t.Context()) }()
+			for backfill && s.Base() > 1 {
+				<-time.After(backfillTimeout - time.Minute)
+				if err := s.PrependBlocks([]block.Final{storetest.Final(blocks[s.Base()-1])}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := <-done; err != nil || (r.Repaired() == 1) != backfill {
+				t.Errorf("backfill %t: %d repaired, %v", backfill, r.Repaired(), err)
+			}
+		})
+	}
+}
