@@ -108,6 +108,9 @@ func (b *background) check(fs FS) error {
 	return nil
 }
 
+// IsTableCorrupt reports whether err was caused by a corrupt table file. [Store.Check] then reports that file.
+func IsTableCorrupt(err error) bool { return pebble.IsCorruptionError(err) }
+
 // Register implements [pebble.CompactionScheduler].
 func (b *background) Register(_ int, db pebble.DBForCompaction) { b.db = db }
 

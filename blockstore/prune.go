@@ -49,7 +49,8 @@ func (s *Store) pruneState(keep int, from block.Height) (bool, error) {
 		w.del = append(w.del, key)
 		nodes, err := decodeIDs(ids)
 		if err != nil {
-			return false, &CorruptionError{Op: "prune state", Height: oldest[0].Height, Err: err}
+			// No checkpoint depends on this record, so dropping it only wastes the space of the nodes that it listed.
+			s.opts.Logger.Warn().Err(err).Hex("key", key).Msg("dropping corrupt list of unused state nodes")
 		}
 		for _, id := range nodes {
 			w.del = append(w.del, seqKey(spaceNode, uint64(id)))

@@ -228,7 +228,8 @@ func storeProblem(err error) api.Problem {
 	p := problemOf(err, api.ReasonDamaged)
 	if damage, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
 		p.Text = damage.Err.Error() + ", so the store cannot compact its files"
-		p.Next = "Check that disk. Then stop the node, run `baton reinit`, and start it."
+		p.Next = "Check that disk. Then stop the node, run `baton reinit`, and start it. If it is the only node, " +
+			"restore it from its backup and its old data directory instead."
 	} else if errors.Is(err, blockstore.ErrFilesLost) {
 		p.Text += ". Never stop two affected nodes at the same time, because each loses its chain when it stops"
 		p.Next = "Find out what is deleting the files. Save the chain with `baton block export` on a running node, " +

@@ -46,14 +46,18 @@ func (c *checkpointer) prune(ctx context.Context) error {
 	readable := heightBelow(c.final.Height(), keepStates)
 	for more := !c.cfg.State.Archive; more && c.mayPrune(ctx) && c.final.holds.Load() == 0; {
 		var err error
-		if more, err = c.cfg.Store.PruneState(c.cfg.State.Keep, readable); blockstore.IsDamage(err) {
+		switch more, err = c.cfg.Store.PruneState(c.cfg.State.Keep, readable); {
+		case blockstore.IsTableCorrupt(err):
+			// Neither a restart nor a rebuild would help. The health check tells the operator what to do.
+			more = false
+		case blockstore.IsDamage(err):
 			c.cfg.Repairer.StateDamaged(err)
 			return nil
-		} else if err != nil {
+		case err != nil:
 			return err
 		}
 	}
-	if err := c.pruneBlocks(ctx); !c.cfg.Repairer.Report(err) {
+	if err := c.pruneBlocks(ctx); !c.cfg.Repairer.Report(err) && !blockstore.IsTableCorrupt(err) {
 		return err
 	}
 	return nil // pruning resumes once the corrupt block is repaired

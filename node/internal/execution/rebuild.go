@@ -18,8 +18,13 @@ import (
 // NewFollower rebuilds it from an older checkpoint or from genesis.
 var ErrStateDamaged = errors.New("stored state is corrupt: restart the node to rebuild it")
 
-// reinitShortcut is the advice for an operator who does not want to wait for a replay.
-const reinitShortcut = "if the other nodes are healthy, it is faster to stop this node and run `reinit`"
+// replayAdvice tells the operator how to avoid waiting for a replay, and whether the replay can repair the node at all.
+func replayAdvice(store *blockstore.Store) string {
+	if blockstore.IsDamage(store.Check()) {
+		return blockstore.CorruptTableHint
+	}
+	return "if the other nodes are healthy, it is faster to stop this node and run `reinit`"
+}
 
 // rollBackState reverts the store to its latest intact checkpoint, or to genesis if there is none. The corrupt state
 // may be the only copy of nearly all its entries, so rollBackState deletes nothing unless checkRebuild succeeds. cause
@@ -30,11 +35,14 @@ func rollBackState(cfg *Config, cause error) error {
 	if err != nil {
 		return err
 	}
+	if err := cfg.Store.Check(); blockstore.IsDamage(err) {
+		cfg.Logger.Error().Err(err).Msg(blockstore.CorruptTableHint)
+	}
 	if err := checkRebuild(cfg, intact); err != nil {
 		return fmt.Errorf("the stored state is corrupt, and was kept because it cannot be rebuilt: %w", err)
 	}
 	if intact == nil {
-		cfg.Logger.Warn().Msg("discarding corrupt state; replaying all blocks from genesis; " + reinitShortcut)
+		cfg.Logger.Warn().Msg("discarding corrupt state; replaying all blocks from genesis; " + replayAdvice(cfg.Store))
 	} else {
 		cfg.Logger.Warn().Uint64("height", uint64(intact.Height)).Msg("resuming from the last intact checkpoint")
 	}
@@ -157,7 +165,7 @@ func (p *startupProgress) step() error {
 		left := time.Duration(float64(now.Sub(p.started)) / float64(p.done) * float64(p.total-p.done))
 		text += fmt.Sprintf(" of %d, about %v left", p.total, left.Round(time.Second))
 		if left > time.Minute {
-			text += "; " + reinitShortcut
+			text += "; " + replayAdvice(p.cfg.Store)
 		}
 	}
 	p.cfg.Logger.Info().Msg(text)

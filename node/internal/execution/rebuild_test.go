@@ -1,9 +1,12 @@
 package execution
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"io"
 	"math"
 	"slices"
 	"strings"
@@ -13,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -53,7 +57,7 @@ func (w *chainFixture) corrupt(space byte, n uint64) {
 		w.t.Fatal(err)
 	}
 	storetest.Edit(w.t, w.fs, storetest.Dir, func(db *pebble.DB) error {
-		return db.Set(binary.BigEndian.AppendUint64([]byte{space}, n), []byte("nonsense"), pebble.Sync)
+		return db.Set(binary.BigEndian.AppendUint64([]byte{space}, n), []byte("nonsense\x00"), pebble.Sync)
 	})
 	w.store = storetest.Open(w.t, w.fs)
 }
@@ -212,5 +216,74 @@ func TestRebuildKeepsTheOnlyState(t *testing.T) {
 				t.Errorf("the state was reset: %v", err)
 			}
 		})
+	}
+}
+
+// corruptOnDisk replaces record n of a key space, and flips one of its bits in the table file. It surrounds the
+// record with padding, so that the failing checksum covers no other data.
+func (w *chainFixture) corruptOnDisk(space byte, n uint64) {
+	w.t.Helper()
+	must := func(err error) {
+		w.t.Helper()
+		if err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	marker := sha256.Sum256(nil) // incompressible
+	must(w.store.Close())
+	storetest.Compact(w.t, w.fs, storetest.Dir)
+	storetest.Edit(w.t, w.fs, storetest.Dir, func(db *pebble.DB) error {
+		key := func(n uint64) []byte { return binary.BigEndian.AppendUint64([]byte{space}, n) }
+		for _, padding := range [][]byte{append(key(n-1), 0xff), append(key(n), 0), append(key(n), 0, 0)} {
+			must(db.Set(padding, make([]byte, 16<<10), pebble.Sync))
+		}
+		return errors.Join(db.Set(key(n), marker[:], pebble.Sync), db.Flush())
+	})
+	names, err := w.fs.List(storetest.Dir)
+	must(err)
+	tables := slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".sst") })
+	f, err := w.fs.OpenReadWrite(w.fs.PathJoin(storetest.Dir, slices.Max(tables)), vfs.WriteCategoryUnspecified)
+	must(err)
+	content, err := io.ReadAll(f)
+	must(err)
+	at := bytes.Index(content, marker[8:24])
+	_, err = f.WriteAt([]byte{content[at] ^ 1}, int64(at))
+	must(errors.Join(err, f.Close()))
+	w.store = storetest.Open(w.t, w.fs)
+}
+
+// TestRebuildWithCorruptTable verifies that the operator learns at once that the rebuild will not be enough.
+func TestRebuildWithCorruptTable(t *testing.T) {
+	w, cfg, _ := newRebuildFixture(t)
+	cp, _ := w.store.Checkpoint()
+	w.corruptOnDisk('n', uint64(cp.RootNode))
+	if err := w.store.CheckState(cp); !blockstore.IsTableCorrupt(err) {
+		t.Errorf("reading the state: %v", err)
+	}
+	var log strings.Builder
+	cfg.Store, cfg.Logger = w.store, zerolog.New(&log)
+	if err := rollBackState(cfg, nil); err != nil || !strings.Contains(log.String(), blockstore.CorruptTableHint) {
+		t.Errorf("%v, log %s", err, &log)
+	}
+}
+
+// TestCorruptRetiredNodes verifies that a corrupt list of retired nodes does not stop the node, which would encounter
+// it again after every restart.
+func TestCorruptRetiredNodes(t *testing.T) {
+	for _, onDisk := range []bool{false, true} {
+		w, cfg, st := newRebuildFixture(t)
+		if onDisk {
+			w.corruptOnDisk('o', 1)
+		} else {
+			w.corrupt('o', 0)
+		}
+		r := newRecorder()
+		cfg.Store, cfg.Repairer = w.store, r
+		if err := newCheckpointer(cfg, cfg.newFinalChain(nil, st)).prune(t.Context()); err != nil || len(r.damaged) > 0 {
+			t.Errorf("on disk %t: %v, reported %v", onDisk, err, r.damaged)
+		}
+		if err := w.store.Check(); blockstore.IsDamage(err) != onDisk {
+			t.Errorf("on disk %t: the store reports %v", onDisk, err)
+		}
 	}
 }

@@ -216,6 +216,9 @@ func (r *Repairer) awaitStateLost(ctx context.Context) {
 		}
 		r.cfg.Logger.Error().Err(cause).Msg(
 			"stored state is corrupt; stopping the node, which will rebuild the state from its blocks on restart")
+		if blockstore.IsTableCorrupt(cause) {
+			r.cfg.Logger.Error().Msg(blockstore.CorruptTableHint)
+		}
 		r.stateLost <- errors.Join(cause, r.cfg.Store.MarkStateDamaged())
 	case <-ctx.Done():
 	}
