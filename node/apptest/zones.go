@@ -16,7 +16,7 @@ import (
 const zonesEnv = "APPTEST_TIME_ZONES"
 
 // CheckTimeZones checks that the application does not depend on the machine's time zone. Call it at the start of a
-// test that uses [New].
+// test that uses [New], and outside any testing/synctest bubble.
 //
 // All goroutines of a process share one local time zone, so changing it would disturb other tests. Instead, once the
 // test has passed, it runs a second time, alone in a subprocess, where every [Chain] also executes its blocks in two

@@ -76,7 +76,7 @@ func (c *checkpointer) pruneBlocks(ctx context.Context) error {
 	}
 	store := c.cfg.Store
 	// A checkpoint is useful only with the blocks that follow it, whether this node rolls back to it or another node
-	// downloads it. While states are held, keep the same blocks. Older blocks are still pruned, because a scrub or a
+	// downloads it. While states are held, keep the same blocks. Older blocks are still pruned, because an export or a
 	// series of downloads can hold the states for hours.
 	if c.replayFrom == nil || c.final.holds.Load() == 0 {
 		oldest, err := store.OldestCheckpoint(c.cfg.State.Keep)

@@ -89,7 +89,7 @@ func TestPruneKeepsNeededBlocks(t *testing.T) {
 	f.final.KeepBlocksAbove(100)
 	f.wantBase(8)
 
-	// A snapshot download or a scrub keeps the blocks of the checkpoints at 20 and 30, but not the older blocks.
+	// A snapshot download or an export keeps the blocks of the checkpoints at 20 and 30, but not the older blocks.
 	endDownload := f.final.HoldStates()
 	f.cfg.Backups = nil
 	f.growTo(60)
