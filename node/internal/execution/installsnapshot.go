@@ -139,6 +139,6 @@ func (f *finalizer) publishInstalled(ctx context.Context, s *Snapshot) {
 	f.final.install(s.install.Final, s.state)
 	f.signatures.ForgetUpTo(b.Header.Height)
 	f.cfg.Observer.Installed(b, s.state)
-	f.cfg.Logger.Warn().Uint64("height", uint64(b.Header.Height)).Stringer("hash", b.Hash()).
-		Msg("installed snapshot; earlier blocks are missing on this node unless it fetches them later")
+	f.cfg.Logger.Info().Uint64("height", uint64(b.Header.Height)).Stringer("hash", b.Hash()).
+		Msg("installed snapshot; the skipped blocks will be backfilled in the background")
 }
