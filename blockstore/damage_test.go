@@ -166,6 +166,9 @@ func randomDamage(t *testing.T, disk *vfs.MemFS, ring int, rng *rand.Rand) damag
 // To show that the check can fail, the test also corrupts the latest record in the other mirror. That is equivalent to
 // a journal with a single mirror, so the check must then detect data loss.
 func TestDamageAfterCrash(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	h, step, tries := newHistory(t), effort[int64](1, 9, 27), effort(3, 2, 3)
 	outcomes := map[string]int{}
 	broken := map[string]int{} // number of detected losses with both mirrors corrupt, by crash kind
@@ -231,6 +234,9 @@ func newestPage(t *testing.T, disk vfs.FS, mirror int) damagedRange {
 
 // This test corrupts each sector of each file in turn, after crashes that do and do not lose the unsynced log.
 func TestDamageOfEachSector(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	h := newHistory(t)
 	batches := script()
 	mem := vfs.NewCrashableMem()

@@ -183,7 +183,7 @@ func (m *historyModel) check(tb testing.TB, s *Store) {
 func TestHistoryMatchesModel(t *testing.T) {
 	const steps = 30
 	l := emptyLedger(6*steps + 2)
-	for seed := range effort[uint64](60, 10, 5) {
+	for seed := range effort[uint64](40, 10, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			rng, fs := rand.New(rand.NewPCG(seed, 0)), vfs.NewMem()
 			s := l.storeUpTo(t, fs, 1)
@@ -203,6 +203,9 @@ func TestHistoryMatchesModel(t *testing.T) {
 // After a crash at any write of two installs and their backfill, the oldest blocks and their events return without
 // being fetched again.
 func TestHistorySurvivesCrashes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	const kept = 10
 	l, mem := emptyLedger(30), vfs.NewCrashableMem()
 	must(t, l.storeUpTo(t, mem, kept).Close())

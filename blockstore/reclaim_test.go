@@ -15,6 +15,9 @@ import (
 
 // TestReclaimSpace verifies that pruning shrinks the files of a store that receives no other writes.
 func TestReclaimSpace(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	const height, base, blockBytes = 200, 190, 100_000
 	synctest.Test(t, func(t *testing.T) {
 		o := testOptions(vfs.NewMem())

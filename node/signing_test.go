@@ -138,6 +138,9 @@ func takeOverUnsigned(t *testing.T, tune func(*Node)) (led bool) {
 }
 
 func TestTakeoverWithoutSignatures(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	if !takeOverUnsigned(t, func(*Node) {}) {
 		t.Error("the winner does not complete its takeover")
 	}
@@ -200,6 +203,9 @@ func TestStartRepairsAnUnsignedBlock(t *testing.T) {
 // a recovery source has the signatures, they are taken from it, whatever height the source starts at. Otherwise the
 // node signs the blocks after its takeover.
 func TestRecoveryOfUnsignedBlocks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	for _, c := range []struct {
 		signed block.Height
 		source string

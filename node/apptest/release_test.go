@@ -198,6 +198,9 @@ func TestMapThatIsFilledAfterTheTrial(t *testing.T) {
 // A failed refund is postponed, and appears in the status of every leader. The next version, which fixes the bug,
 // returns the money immediately.
 func TestFailedRefundWaitsForTheNextVersion(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		locks := chain.NewMap[uint64, held]("locks")
 		broken, fixed := escrowOf("1", locks), escrowOf("2", locks)

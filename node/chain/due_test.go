@@ -387,6 +387,9 @@ func TestRefusedWorkIsPostponed(t *testing.T) {
 // cost of the switch itself does not depend on how many there are. A message that fails again restarts its backoff at
 // the shortest delay.
 func TestNewVersionTriesPostponedWorkAtOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	const many = 3 * maxScheduled
 	user := newWallet(0).pub
 	cured := schedulerApp{version: "b", Handlers: Handlers{

@@ -354,6 +354,9 @@ func TestLargeStateIsSavedLessOften(t *testing.T) {
 }
 
 func TestThinning(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	store := newNamesOnly()
 	job, _, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 9})
 	clear(store.dirs)

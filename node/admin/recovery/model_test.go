@@ -308,6 +308,9 @@ func TestKeepEndsEveryHalt(t *testing.T) {
 // An old cluster is considered ended only if the recovered chain contains all of its committed blocks. The test checks
 // this for every state of three voters, every set of halted voters, and every chain that a recovery could have kept.
 func TestModelOfTheEnd(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
 	ended := 0
 	_, err := explore(voterModel{}, voterModel.next, func(w voterModel) error {
 		var halted []*NodeStatus
