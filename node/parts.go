@@ -38,6 +38,7 @@ func (n *Node) makeParts() (err error) {
 	}
 	n.backups = cluster.NewBackups(cluster.BackupsConfig{
 		ID: cfg.ID, MetaDir: cfg.MetaDir, Disk: cfg.Machine.Disk, Store: n.store, Monitor: b.Monitor,
+		Reports: n,
 	})
 	n.backups.Expect(cfg.BackedUp)
 	n.SetBackupRecipient(cfg.BackupRecipient)

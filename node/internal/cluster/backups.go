@@ -26,6 +26,7 @@ type BackupsConfig struct {
 	Disk        blockstore.FS
 	Store       *blockstore.Store
 	Monitor     *health.Monitor
+	Reports     interface{ Cluster() api.Cluster }
 }
 
 // Backups holds the record that the last run of `baton backup` left on this node. It uses the record to decide which
@@ -102,7 +103,12 @@ func (b *Backups) Awaited() (block.Height, bool) {
 	}
 	// A backup can save only blocks whose events this node still has. The relevant saved range is therefore the last
 	// range that starts at or below the lowest such block.
-	lowest := oldestWithEvents(b.cfg.Store.Inventory())
+	lowest, stored := b.cfg.Store.HistoryBase(), b.cfg.Store.Inventory()
+	// Blocks below a gap count only while the gap may still be filled. Otherwise they would stop pruning forever.
+	if oldest := oldestWithEvents(stored); oldest < lowest &&
+		health.MayBackfillEvents(new(b.cfg.Reports.Cluster()), health.NewStoredHistory(stored)) {
+		lowest = oldest
+	}
 	for _, saved := range slices.Backward(b.Record().Saved) {
 		if saved.From <= lowest {
 			return saved.To + 1, true

@@ -7,12 +7,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 )
 
-// A backup of the blocks above a snapshot does not release the unsaved blocks from before the install.
+// A backup of the blocks above a snapshot does not release the unsaved blocks from before the install, unless
+// no member can fill the gap above them.
 func TestBackupsAwaitDetachedBlocks(t *testing.T) {
 	blocks, store := storetest.Chain(30), storetest.Open(t, vfs.NewMem())
 	storetest.WriteChain(t, store, blocks[:21])
@@ -23,7 +25,10 @@ func TestBackupsAwaitDetachedBlocks(t *testing.T) {
 	if err := b.SetRecord(api.BackupRecord{Saved: []api.HeightRange{{From: 1, To: 10}, {From: 31, To: 40}}}); err != nil {
 		t.Fatal(err)
 	}
-	if unsaved, found := b.Awaited(); !found || unsaved != 11 {
-		t.Errorf("Awaited() = %d, %t; want block 11", unsaved, found)
+	for peerBase, want := range map[block.Height]block.Height{15: 11, 30: 41} {
+		b.cfg.Reports = bases{peerBase}
+		if unsaved, found := b.Awaited(); !found || unsaved != want {
+			t.Errorf("with a peer that starts at block %d: Awaited() = %d, %t; want %d", peerBase, unsaved, found, want)
+		}
 	}
 }
