@@ -20,7 +20,7 @@ import (
 func Import(ctx context.Context, deps Deps, history io.Reader) (api.ImportedHistory, error) {
 	im := &importer{Deps: deps, signers: deps.Chain.State().Signers()}
 	var err error
-	if im.result.RetainsFrom, err = deps.Chain.RetainFrom(); err != nil {
+	if im.result.RetainsFrom, err = deps.retainFrom(); err != nil {
 		return im.result, err
 	}
 	if im.lowest, err = deps.Store.Block(deps.Store.Base()); err != nil {
@@ -84,7 +84,7 @@ func (im *importer) flush(ctx context.Context) error {
 		return err
 	}
 	im.result.Blocks += uint64(len(blocks))
-	retainFrom, err := im.Chain.RetainFrom()
+	retainFrom, err := im.retainFrom()
 	im.result.RetainsFrom = retainFrom
 	wait.Sleep(ctx, backfillPause(bytes))
 	return errors.Join(err, im.prependEvents(ctx, events), ctx.Err())
