@@ -109,8 +109,7 @@ var kinds = []kind{
 		reason: api.ReasonDiskFull, alarm: true,
 		cause: "Less than a quarter of `limits.free_bytes` is free. A leader refuses transactions with 507.",
 		advice: "Free space on that disk or enlarge it. Leave the node running: it resumes by itself, but it cannot " +
-			"start on a completely full disk. If some space is left, you can also set a shorter retention.period " +
-			"and restart it.",
+			"start on a completely full disk.",
 		guide: "OPERATING.md#limit-the-disk-space",
 	},
 	{
