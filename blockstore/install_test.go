@@ -44,7 +44,7 @@ func beginInstall(t *testing.T, changes ...func(*Options)) *queuedInstall {
 	}
 	write(t, s, Batch{
 		Append: l.blocks[18:40], Commit: commitTo(l.blocks[39], 1, 18),
-		Signed: signed(l.blocks[18:40]...),
+		Signed: signed(l.blocks[18:36]...), // the install detaches these blocks, and deletes the unsigned blocks
 	})
 	cp := mustCheckpoint(t, s)
 	m, err := merkle.Load(s, cp.Root, cp.RootNode, merkle.WithCacheBytes(0))
@@ -154,7 +154,7 @@ func (s *queuedInstall) checkInstalled(t *testing.T) {
 	}
 }
 
-// The old blocks are detached before the install is durable. During that window, readers must report
+// The old blocks are detached or deleted before the install is durable. During that window, readers must report
 // them as pruned, not as corrupt or unknown.
 func TestReadsDuringInstall(t *testing.T) {
 	s := beginInstall(t)
