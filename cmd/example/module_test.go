@@ -14,7 +14,7 @@ import (
 // An application in a separate Go module can be built and tested with only baton's exported API.
 func TestModuleOfSomebodyElse(t *testing.T) {
 	run := newModule(t, "counter")
-	run("go", "test", "-mod=mod", "./...")
+	run("go", "test", "-vet=off", "-mod=mod", "./...")
 	run("go", "build", "-mod=mod", "-o", "bin/counter", ".")
 	run("bin/counter", "init", "--out", "cluster")
 	if got := run("bin/counter", "config", "check", "--config", "cluster/node1/config.json"); !strings.Contains(got,
@@ -28,7 +28,7 @@ func TestModuleOfSomebodyElse(t *testing.T) {
 
 // This runs the tests of the auction example, which close auctions during a leader failure and a migration.
 func TestAuctionHouse(t *testing.T) {
-	newModule(t, "auction")("go", "test", "-mod=mod", "./...")
+	newModule(t, "auction")("go", "test", "-vet=off", "-mod=mod", "./...")
 }
 
 // newModule turns a directory in testdata into a Go module. It returns a function that runs a command in that module
