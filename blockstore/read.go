@@ -193,7 +193,7 @@ func MissingSignature(h block.Height) error {
 
 // Signature returns the signature of the block at a height, [ErrNotFound] if there is none.
 func (s *Store) Signature(h block.Height) (block.Signature, error) {
-	if s.checkBase(h) != nil {
+	if s.summary.Load().history.hides(h) {
 		return block.Signature{}, atHeight(h, ErrNotFound)
 	}
 	sig, err := readSignature(s.db, "read signature", h)
@@ -215,7 +215,7 @@ func (s *Store) CTermAt(h block.Height) (uint64, error) {
 	if c := s.summary.Load().recertified; h > 0 && h <= c.Height {
 		return c.CTerm, nil
 	}
-	if s.checkBase(h) != nil {
+	if s.summary.Load().history.hides(h) {
 		return 0, nil
 	}
 	term, err := read(s.db, "read certificate", heightKey(spaceCTerm, h), decodeUint64)

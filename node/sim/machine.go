@@ -121,7 +121,7 @@ func (m *machine) serve(ctx context.Context, p *process) error {
 	if dead {
 		return n.Close()
 	}
-	defer m.blocks.watch(p)()
+	defer m.blocks.watch(p)() //nolint:contextcheck // it runs until the process has ended
 	return n.Run(ctx)
 }
 

@@ -77,6 +77,7 @@ type archiveReader struct {
 }
 
 func (r archiveReader) Blocks(ctx context.Context, from block.Height, limit int) ([]*api.Block, error) {
+	//nolint:contextcheck // height does not block
 	if b, ok := r.m.c.archive.Load(from); ok && from < r.m.height() {
 		return []*api.Block{b.(*api.Block)}, nil
 	}

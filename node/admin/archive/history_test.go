@@ -86,7 +86,7 @@ func TestExportDetachedRange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer dir.Close()
+	defer dir.Close() //nolint:errcheck // only read from
 	keys := block.Signers{First: block.KeyOf(storetest.Processor)}
 
 	if _, err := Export(t.Context(), io.Discard, dir, keys, Range{}); !errors.Is(err, blockstore.ErrPruned) {
