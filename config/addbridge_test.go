@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client/keyfile"
 	"github.com/baton-ha/baton/node/modules/bridge"
 	"github.com/baton-ha/baton/node/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
@@ -243,9 +244,8 @@ func TestWalletKeyFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	account := chain.EVMAccount(other.Address())
-	mixed := encodeKeyFile(KeyTypeWallet, keyPair{public: account[:], private: key.Bytes()})
-	if _, err := DecodeWalletKey(mixed); !errors.Is(err, ErrKeyMismatch) {
+	mixed := strings.Replace(string(data), chain.EVMAccount(key.Address()).String(), chain.EVMAccount(other.Address()).String(), 1)
+	if _, err := DecodeWalletKey([]byte(mixed)); !errors.Is(err, keyfile.ErrMismatch) {
 		t.Errorf("with another public key: %v", err)
 	}
 }

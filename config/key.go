@@ -1,10 +1,7 @@
 package config
 
 import (
-	"bytes"
 	"crypto/ed25519"
-	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -13,50 +10,29 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/node/client/keyfile"
 	"github.com/baton-ha/baton/raftify/shellquote"
-	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
 // maxKeyBytes is the maximum size of a key file.
-const maxKeyBytes = 16 << 10
+const maxKeyBytes = keyfile.MaxBytes
 
 // Key file types. [KeyTypeWallet] is the type used by Ethereum wallets, and by listeners, approvers and submitters.
 const (
-	KeyType       = "ed25519"
-	KeyTypeWallet = "secp256k1"
+	KeyType       = keyfile.Ed25519
+	KeyTypeWallet = keyfile.Secp256k1
 )
 
-var (
-	// ErrKeyReadable is returned when a file that contains a secret is readable by other users. Mode 0440 is accepted
-	// if this process or the node's [Service] is a member of the file's group.
-	ErrKeyReadable = errors.New("key file is readable by other users")
-	// ErrKeyMismatch is returned when the public key in a key file does not match its private key.
-	ErrKeyMismatch = errors.New("public_key does not match private_key")
-)
-
-// keyFile is the JSON format of a key file.
-type keyFile struct {
-	Type       string `json:"type"`
-	PublicKey  string `json:"public_key"`
-	PrivateKey string `json:"private_key"` // 32 bytes in hex; for Ed25519, the seed
-	// From is the first height signed by a rotated processor key. It is 0 for the key in the genesis file.
-	From block.Height `json:"from,omitempty"`
-}
+// ErrKeyReadable is returned when a file that contains a secret is readable by other users. Mode 0440 is accepted if
+// this process or the node's [Service] is a member of the file's group.
+var ErrKeyReadable = errors.New("key file is readable by other users")
 
 // DecodeKey decodes a key file of type [KeyType]. The error never contains any of the private key.
 func DecodeKey(data []byte) (ed25519.PrivateKey, error) {
-	f, err := decodeKeyFile(data, KeyType)
-	if err != nil {
-		return nil, err
-	}
-	key := ed25519.NewKeyFromSeed(f.private)
-	if !bytes.Equal(f.public, PublicKey(key)) {
-		return nil, ErrKeyMismatch
-	}
-	return key, nil
+	f, err := keyfile.Decode(data, KeyType)
+	key, _ := f.Key.(ed25519.PrivateKey)
+	return key, err
 }
 
 // EncodeKey returns the content of key's file, which includes the private key.
@@ -66,77 +42,25 @@ func EncodeKey(key ed25519.PrivateKey) []byte {
 
 // EncodeProcessorKey is like EncodeKey, but for a rotated processor key that signs blocks starting at height from.
 func EncodeProcessorKey(key ed25519.PrivateKey, from block.Height) []byte {
-	return encodeKeyFile(KeyType, keyPair{PublicKey(key), key.Seed(), from})
+	return keyfile.File{Key: key, From: from}.Encode()
 }
 
 // DecodeWalletKey decodes a key file of type [KeyTypeWallet]. The error never contains any of the private key.
 func DecodeWalletKey(data []byte) (*ethsig.PrivateKey, error) {
-	f, err := decodeKeyFile(data, KeyTypeWallet)
-	if err != nil {
-		return nil, err
-	}
-	key, err := ethsig.NewPrivateKey(f.private)
-	if err != nil {
-		return nil, &settings.FieldError{
-			Field: "private_key", Value: "(hidden)", Want: "the 64 hex digits of a private key",
-		}
-	}
-	if account := chain.EVMAccount(key.Address()); !bytes.Equal(f.public, account[:]) {
-		return nil, ErrKeyMismatch
-	}
-	return key, nil
+	f, err := keyfile.Decode(data, KeyTypeWallet)
+	key, _ := f.Key.(*ethsig.PrivateKey)
+	return key, err
 }
 
 // EncodeWalletKey returns the content of key's file, which includes the private key.
 func EncodeWalletKey(key *ethsig.PrivateKey) []byte {
-	account := chain.EVMAccount(key.Address())
-	return encodeKeyFile(KeyTypeWallet, keyPair{public: account[:], private: key.Bytes()})
+	return keyfile.File{Key: key}.Encode()
 }
 
 // DecodeAccountKey decodes a key file of either type.
 func DecodeAccountKey(data []byte) (client.PrivateKey, error) {
-	if key, err := DecodeWalletKey(data); err == nil {
-		return key, nil
-	}
-	return DecodeKey(data)
-}
-
-// keyPair is the content of a key file.
-type keyPair struct {
-	public, private []byte
-	from            block.Height
-}
-
-func decodeKeyFile(data []byte, typ string) (keyPair, error) {
-	if len(data) > maxKeyBytes {
-		return keyPair{}, fmt.Errorf("%w: at most %d bytes", ErrTooLarge, maxKeyBytes)
-	}
-	var f keyFile
-	if err := strictjson.Decode(data, &f); err != nil {
-		return keyPair{}, err
-	}
-	if f.Type != typ {
-		return keyPair{}, &settings.FieldError{Field: "type", Value: f.Type, Want: typ}
-	}
-	private, err := hex.DecodeString(f.PrivateKey)
-	if err != nil || len(private) != privateKeyBytes {
-		return keyPair{}, &settings.FieldError{Field: "private_key", Value: "(hidden)", Want: "64 hex digits"}
-	}
-	public, err := ParsePublicKey(f.PublicKey)
-	if err != nil {
-		return keyPair{}, &settings.FieldError{Field: "public_key", Value: f.PublicKey, Want: "64 hex digits"}
-	}
-	return keyPair{public, private, f.From}, nil
-}
-
-// privateKeyBytes is the length of a private key of both types. A private Ed25519 key is stored as its seed.
-const privateKeyBytes = 32
-
-func encodeKeyFile(typ string, k keyPair) []byte {
-	f := keyFile{typ, hex.EncodeToString(k.public), hex.EncodeToString(k.private), k.from}
-	data, err := json.MarshalIndent(f, "", "  ")
-	invariant(err == nil, "key file: %v", err)
-	return append(data, '\n')
+	f, err := keyfile.Decode(data, "")
+	return f.Key, err
 }
 
 // PublicKey returns the public key of key.

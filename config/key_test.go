@@ -4,12 +4,17 @@ import (
 	"bytes"
 	"crypto/ed25519"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"syscall"
 	"testing"
 	"testing/fstest"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/client"
 )
 
 var testSeed = bytes.Repeat([]byte{7}, ed25519.SeedSize)
@@ -109,5 +114,40 @@ func TestKeyModes(t *testing.T) {
 		if err != nil || (Service{}).private(c.path, info) != c.want {
 			t.Errorf("%+v: %v", c, err)
 		}
+	}
+}
+
+// Clients load the files that this package writes, but cannot decrypt them.
+func TestClientLoadsKeys(t *testing.T) {
+	key := ed25519.NewKeyFromSeed(testSeed)
+	wallet, walletErr := ethsig.NewPrivateKey(testSeed)
+	encrypted, err := encryptSecret(EncodeKey(key), "secret", 1)
+	if err := errors.Join(err, walletErr); err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		data    []byte
+		mode    os.FileMode
+		want    client.PrivateKey
+		wantErr string
+	}{
+		"Ed25519":      {EncodeKey(key), 0o600, key, ""},
+		"wallet":       {EncodeWalletKey(wallet), 0o440, wallet, ""},
+		"readable":     {EncodeKey(key), 0o644, nil, "chmod 600"},
+		"encrypted":    {encrypted, 0o600, nil, "is encrypted"},
+		"unknown type": {bytes.Replace(EncodeKey(key), []byte("ed25519"), []byte("rsa"), 1), 0o600, nil, "type is"},
+		"large":        {append(EncodeKey(key), bytes.Repeat([]byte(" "), maxKeyBytes)...), 0o600, nil, "too large"},
+	} {
+		path := filepath.Join(t.TempDir(), "key.json")
+		if err := writeNew(path, c.data, c.mode); err != nil {
+			t.Fatal(err)
+		}
+		got, err := client.LoadKey(path)
+		if !reflect.DeepEqual(got, c.want) || (err == nil) != (c.wantErr == "") || !strings.Contains(fmt.Sprint(err), c.wantErr) {
+			t.Errorf("%s: got %T, %v", name, got, err)
+		}
+	}
+	if _, err := client.LoadKey(filepath.Join(t.TempDir(), "missing")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("missing file: %v", err)
 	}
 }

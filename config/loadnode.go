@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client/keyfile"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -91,8 +92,8 @@ func (n *Node) loadProcessor(secrets *secrets, paths Paths) error {
 	var errs [4]error
 	n.NodeKey, errs[0] = secrets.key(paths.NodeKey)
 	n.ProcessorKey, errs[1] = readKey(secrets, paths.ProcessorKey, func(data []byte) (ed25519.PrivateKey, error) {
-		f, _ := decodeKeyFile(data, KeyType) // DecodeKey below reports any error
-		n.ProcessorKeyFrom = f.from
+		f, _ := keyfile.Decode(data, KeyType) // DecodeKey below reports any error
+		n.ProcessorKeyFrom = f.From
 		return DecodeKey(data)
 	})
 	if paths.AppKey != "" {

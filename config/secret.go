@@ -17,6 +17,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/client/keyfile"
 )
 
 const (
@@ -175,10 +176,7 @@ func readKey[K any](s *secrets, path string, decode func([]byte) (K, error)) (ke
 const ageHeader = "age-encryption.org/v1\n"
 
 // Encrypted reports whether data is encrypted by EncryptSecret or by age.
-func Encrypted(data []byte) bool {
-	data = bytes.TrimLeft(data, " \t\r\n")
-	return bytes.HasPrefix(data, []byte(armor.Header)) || bytes.HasPrefix(data, []byte(ageHeader))
-}
+func Encrypted(data []byte) bool { return keyfile.Encrypted(data) }
 
 // EncryptSecret encrypts the content of a key file with a passphrase. The result is an ASCII-armored age file, which
 // `age --decrypt` can also read. Encryption and decryption each take about 0.2 s and 64 MiB of memory.

@@ -16,7 +16,6 @@ import (
 	_ "modernc.org/sqlite" // registers the "sqlite" driver
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -134,7 +133,7 @@ func main() {
 	}
 	ctx := context.Background()
 	db, dbErr := openDatabase(ctx, os.Args[1])
-	key, keyErr := config.Program{Name: "payer"}.LoadAccountKey(os.Args[2])
+	key, keyErr := client.LoadKey(os.Args[2])
 	nodes, nodesErr := client.New(os.Args[3:], client.Options{})
 	if err := errors.Join(dbErr, keyErr, nodesErr); err != nil {
 		log.Fatal(err)
