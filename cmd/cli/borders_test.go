@@ -30,12 +30,14 @@ func TestModulesCanBeLeftOut(t *testing.T) {
 	const sim = module + "node/sim"
 	const demo, launch = module + "cmd/internal/demo", module + "cmd/launch"
 	for pkg, absent := range map[string][]string{
-		"cmd/cli":         {demo, launch, sim, bridge + "/funds"}, // the load generators are sim/load and funds
-		"cmd/baton":       {bridge + "/devchain", bridge + "/funds", sim + "/aged"},
-		"cmd/cli/command": {bridge, index, s3, sqlite, postgres, minio, sim},
-		"cmd/cli/bridge":  {index, s3, sqlite, postgres, minio, sim},
-		"cmd/cli/index":   {bridge + "/evm", bridge + "/devchain", s3, minio, sim}, // it reads the bridge's ledger
-		"cmd/cli/s3":      {bridge, index, sqlite, postgres, sim},
+		"cmd/cli":           {demo, launch, sim, bridge + "/funds"}, // the load generators are sim/load and funds
+		"cmd/baton":         {bridge + "/devchain", bridge + "/funds", sim + "/aged"},
+		"cmd/cli/command":   {bridge, index, s3, sqlite, postgres, minio, sim},
+		"cmd/cli/bridge":    {index, s3, sqlite, postgres, minio, sim},
+		"cmd/cli/index":     {bridge + "/evm", bridge + "/devchain", s3, minio, sim}, // it reads the bridge's ledger
+		"cmd/cli/s3":        {bridge, index, sqlite, postgres, sim},
+		"node/apptest":      {sqlite, postgres, minio},
+		"cmd/example/payer": {module + "config", postgres},
 	} {
 		for _, path := range linked(t, pkg) {
 			for _, prefix := range absent {
@@ -44,6 +46,18 @@ func TestModulesCanBeLeftOut(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// A service that only sends transactions must not have to compile a node.
+func TestClientIsSmall(t *testing.T) {
+	const limit = 35
+	packages := slices.DeleteFunc(linked(t, "node/client"), func(path string) bool {
+		host, _, _ := strings.Cut(path, "/")
+		return !strings.Contains(host, ".")
+	})
+	if len(packages) > limit {
+		t.Errorf("the client links %d packages outside the standard library, want at most %d: %q", len(packages), limit, packages)
 	}
 }
 

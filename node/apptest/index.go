@@ -54,6 +54,10 @@ func (x *indexer) close() {
 // Index returns the SQLite database into which the application has indexed all blocks so far. The database also
 // contains the standard tables of a production index. The test fails unless the application implements [chain.Indexer]
 // and the chain has at least one block after genesis.
+//
+// All tests of such an application need the SQLite driver, so import it in one test file of each package:
+//
+//	import _ "modernc.org/sqlite"
 func (c *Chain) Index() *sql.DB {
 	c.t.Helper()
 	if c.indexer.scratch == nil {

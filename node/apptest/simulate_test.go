@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	_ "modernc.org/sqlite" // for the application's index
+
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )

@@ -136,7 +136,7 @@ linters:
               desc: "the S3 client stays in node/modules/s3"
         sql-drivers-only-in-index:
           list-mode: lax
-          files: ["$all", "!**/node/modules/index/**.go", "!**/cmd/example/payer/*.go"] # the example has its own database
+          files: ["$all", "!**/node/modules/index/**.go", "!**/cmd/cli/index/*.go", "!$test", "!**/cmd/example/payer/*.go"] # the example has its own database
           deny:
             - pkg: github.com/jackc/pgx
               desc: "the SQL drivers stay in node/modules/index"

@@ -3,12 +3,14 @@ package index
 
 import (
 	"github.com/rs/zerolog"
+	_ "modernc.org/sqlite" // registers the "sqlite" driver
 
 	"github.com/baton-ha/baton/cmd/cli/command"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/index"
+	"github.com/baton-ha/baton/node/modules/index/postgres"
 )
 
 // Module is the module, for [command.Main].
@@ -25,7 +27,10 @@ func (Module) Attach(p *command.Program, files *config.Node, n command.Node, log
 	if files.Database == "" {
 		return nil
 	}
-	cfg := index.Config{Database: files.Database, Apps: p.Apps, Logger: log.With().Str("part", "index").Logger()}
+	cfg := index.Config{
+		Database: files.Database, Postgres: postgres.Driver{}, Apps: p.Apps,
+		Logger: log.With().Str("part", "index").Logger(),
+	}
 	if c.HasRole(config.RoleIndexer) {
 		cfg.Writer = c.ID
 	}

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	_ "modernc.org/sqlite" // for the application's index
+
 	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/chain"
 )

@@ -15,7 +15,7 @@ import (
 func BenchmarkSQLite(b *testing.B) {
 	for _, size := range []int{256, batchTxs} {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
-			db, err := openDatabase("sqlite:"+filepath.Join(b.TempDir(), "index.sqlite"), "", true)
+			db, err := openDatabase(nil, "sqlite:"+filepath.Join(b.TempDir(), "index.sqlite"), "", true)
 			if err == nil {
 				defer db.close() //nolint:errcheck // the benchmark is over
 				_, err = db.writer.ExecContext(b.Context(), db.dialect.Replace(migrations[0]))

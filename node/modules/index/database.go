@@ -1,56 +1,58 @@
 package index
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/stdlib"
-	_ "modernc.org/sqlite" // the driver "sqlite"
 )
 
 // readers is the maximum number of API queries that a node runs against the database concurrently.
 const readers = 4
 
+// PostgresDriver provides the PostgreSQL operations that database/sql lacks. Package postgres implements it.
+type PostgresDriver interface {
+	// Open returns two connection pools for url without connecting, and a name for the database that contains no
+	// password. session is the application_name of the writer's sessions. The error may contain the password.
+	Open(url, session string) (name string, writer, reader *sql.DB, err error)
+	// Copy executes a COPY FROM STDIN statement on a connection from one of those pools.
+	Copy(ctx context.Context, conn *sql.Conn, statement string, input []byte) error
+}
+
 // database wraps an SQLite or PostgreSQL database. The differences between the two are confined to this file.
 type database struct {
-	name           string // used in messages; never contains the password
-	postgres       bool
+	name           string         // used in messages; never contains the password
+	postgres       PostgresDriver // nil for SQLite
 	dialect        *strings.Replacer
 	writer, reader *sql.DB
 }
 
 // openDatabase opens the database at location, "sqlite:FILE" or "postgres://…", without connecting to it yet. session
 // is the PostgreSQL application_name for the writer's sessions. An SQLite file is created only if writes is true.
-func openDatabase(location, session string, writes bool) (*database, error) {
+func openDatabase(postgres PostgresDriver, location, session string, writes bool) (*database, error) {
 	if file, ok := strings.CutPrefix(location, "sqlite:"); ok {
 		return openSQLite(file, writes)
 	}
-	cfg, err := pgx.ParseConfig(location)
+	if postgres == nil {
+		return nil, errors.New(`this binary has no PostgreSQL driver: want "sqlite:FILE"`)
+	}
+	name, writer, reader, err := postgres.Open(location, session)
 	if err != nil {
 		return nil, errors.New(`want "sqlite:FILE" or a valid "postgres://USER:PASSWORD@HOST/DATABASE"`)
 	}
-	if cfg.ConnectTimeout == 0 {
-		cfg.ConnectTimeout = 5 * time.Second
-	}
 	d := &database{
-		name: fmt.Sprintf("%s on %s:%d", cfg.Database, cfg.Host, cfg.Port), postgres: true,
+		name: name, postgres: postgres, writer: writer, reader: reader,
 		dialect: strings.NewReplacer(
 			"{name}", `TEXT COLLATE "C"`, "{amount}", "NUMERIC(78)", "{json}", "JSONB", "{clustered}", "",
 			"{time}", "TIMESTAMPTZ GENERATED ALWAYS AS (to_timestamp(time_ms / 1000.0)) STORED",
 			"{by balance}", "balance", "{by $2}", "CAST($2 AS NUMERIC)", "{largest first}", "balance DESC",
 		),
-		reader: stdlib.OpenDB(*cfg.Copy()),
 	}
-	cfg.RuntimeParams["application_name"] = session
-	d.writer = stdlib.OpenDB(*cfg)
 	d.limitReaders()
 	// Recycle connections regularly. After a database failover, an old connection may still lead to the former
 	// primary, which would keep returning stale rows without an error.
@@ -60,6 +62,9 @@ func openDatabase(location, session string, writes bool) (*database, error) {
 }
 
 func openSQLite(file string, writes bool) (*database, error) {
+	if !slices.Contains(sql.Drivers(), "sqlite") {
+		return nil, errors.New(`the index requires the SQLite driver: add import _ "modernc.org/sqlite"`)
+	}
 	d := &database{name: file, dialect: strings.NewReplacer(
 		"{name}", "TEXT", "{amount}", "TEXT", "{json}", "TEXT", "{clustered}", "WITHOUT ROWID",
 		"{time}", "TEXT GENERATED ALWAYS AS (strftime('%Y-%m-%d %H:%M:%f', time_ms / 1000.0, 'unixepoch'))",
@@ -95,7 +100,7 @@ func (d *database) limitReaders() {
 
 // reconnect closes the idle PostgreSQL connections, which may point to a standby or a dead server after a failover.
 func (d *database) reconnect() {
-	if d.postgres {
+	if d.postgres != nil {
 		for _, pool := range []*sql.DB{d.writer, d.reader} {
 			pool.SetMaxIdleConns(0)
 			pool.SetMaxIdleConns(readers)
@@ -106,7 +111,7 @@ func (d *database) reconnect() {
 // briefly returns a context with the timeout for a cheap statement. The timeout is longer for SQLite, where the
 // statement may have to wait for a batch to finish.
 func (d *database) briefly(ctx context.Context) (context.Context, context.CancelFunc) {
-	if d.postgres {
+	if d.postgres != nil {
 		return context.WithTimeout(ctx, answerTimeout)
 	}
 	return context.WithTimeout(ctx, statementTimeout)
@@ -131,7 +136,7 @@ func (d *database) close() error { return errors.Join(d.reader.Close(), d.writer
 // read runs fn in a read-only transaction that sees a consistent snapshot of the database.
 func (d *database) read(ctx context.Context, fn func(*sql.Tx) error) error {
 	opts := &sql.TxOptions{ReadOnly: true}
-	if d.postgres {
+	if d.postgres != nil {
 		opts.Isolation = sql.LevelRepeatableRead
 	}
 	tx, err := d.reader.BeginTx(ctx, opts)
@@ -146,7 +151,7 @@ func (d *database) read(ctx context.Context, fn func(*sql.Tx) error) error {
 // longer than patience. Otherwise a frozen or partitioned writer would hold its locks for hours. SQLite has no
 // equivalent, so there it does nothing.
 func (d *database) endStalled(ctx context.Context, patience time.Duration) error {
-	if !d.postgres {
+	if d.postgres == nil {
 		return nil
 	}
 	ctx, cancel := d.briefly(ctx)
@@ -182,7 +187,7 @@ func (d *database) write(ctx context.Context, fn func(*writeTx) error) error {
 		return err
 	}
 	defer tx.Rollback() //nolint:errcheck // it fails after a commit, and with a broken connection
-	if d.postgres {
+	if d.postgres != nil {
 		// Disable sequential scans. Otherwise a plan that was prepared while a table was small would keep scanning the
 		// whole table as it grows.
 		const settings = `SET LOCAL enable_seqscan = off; SET LOCAL jit = off; SET LOCAL synchronous_commit = off;
@@ -200,7 +205,7 @@ func (d *database) write(ctx context.Context, fn func(*writeTx) error) error {
 // lockSchema serializes schema changes and index initialization among indexers. The lock is held until the transaction
 // ends. SQLite needs no lock, because it allows only one writer at a time.
 func (tx *writeTx) lockSchema(ctx context.Context) error {
-	if !tx.db.postgres {
+	if tx.db.postgres == nil {
 		return nil
 	}
 	_, err := tx.ExecContext(ctx, `SELECT pg_advisory_xact_lock(hashtext('baton index ' || current_schema()))`)
@@ -223,7 +228,7 @@ func (r *rows) width() int { return strings.Count(r.columns, ",") + 1 }
 func (tx *writeTx) insert(ctx context.Context, tables ...*rows) error {
 	for _, r := range tables {
 		var err error
-		if tx.db.postgres && r.conflict == "" {
+		if tx.db.postgres != nil && r.conflict == "" {
 			err = tx.copy(ctx, r)
 		} else {
 			err = tx.insertValues(ctx, r)
@@ -244,7 +249,7 @@ func (tx *writeTx) insertValues(ctx context.Context, r *rows) error {
 	// With OR FAIL, SQLite does not keep a journal for rolling back a single statement. We do not need one, because
 	// any error aborts the whole transaction.
 	verb := "INSERT OR FAIL"
-	if tx.db.postgres {
+	if tx.db.postgres != nil {
 		most = 256 // each statement is a round trip
 		verb = "INSERT"
 	}
@@ -267,7 +272,7 @@ func (tx *writeTx) insertValues(ctx context.Context, r *rows) error {
 // execOften executes a frequently repeated statement. For SQLite it prepares the statement once per transaction; the
 // PostgreSQL driver caches prepared statements itself.
 func (tx *writeTx) execOften(ctx context.Context, query string, args []any) (err error) {
-	if tx.db.postgres {
+	if tx.db.postgres != nil {
 		_, err = tx.ExecContext(ctx, query, args...)
 		return err
 	}
@@ -294,7 +299,7 @@ func (d *database) placeholders(count, width int) string {
 		default:
 			text.WriteString(", ")
 		}
-		if d.postgres {
+		if d.postgres != nil {
 			text.WriteString("$" + strconv.Itoa(i+1))
 		} else {
 			text.WriteString("?") // faster than $N, for which the SQLite driver scans all arguments
@@ -322,11 +327,7 @@ func (tx *writeTx) copy(ctx context.Context, r *rows) error {
 			text[len(text)-1] = '\n'
 		}
 	}
-	return tx.conn.Raw(func(conn any) error {
-		_, err := conn.(*stdlib.Conn).Conn().PgConn().CopyFrom(ctx, bytes.NewReader(text),
-			fmt.Sprintf("COPY %s (%s) FROM STDIN", r.table, r.columns))
-		return err
-	})
+	return tx.db.postgres.Copy(ctx, tx.conn, fmt.Sprintf("COPY %s (%s) FROM STDIN", r.table, r.columns), text)
 }
 
 func appendEscaped(text []byte, value string) []byte {

@@ -28,6 +28,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/modules/index/postgres"
 	"github.com/baton-ha/baton/node/settings"
 )
 
@@ -67,7 +68,7 @@ func (w *testEnv) lateWriter() *Index {
 	w.restart(x, func(x *indexer) { x.index.Database = "" })
 	w.payOften(3)
 	w.until("the replica", func() bool { return x.State().Height() == 6 })
-	db, err := openDatabase(w.db, "test", true)
+	db, err := openDatabase(postgres.Driver{}, w.db, "test", true)
 	w.must(err)
 	w.t.Cleanup(func() { w.must(db.close()) })
 	return &Index{node: x.Replica, chain: x.FinalChain(), genesis: x.FinalChain().Genesis(), db: db}
@@ -145,7 +146,7 @@ func TestFrozenWriter(t *testing.T) {
 	w.payOften(1)
 	w.caughtUp()
 	first.stop()
-	db, err := openDatabase(w.db, sessionName(first.FinalChain().Genesis()), true)
+	db, err := openDatabase(postgres.Driver{}, w.db, sessionName(first.FinalChain().Genesis()), true)
 	w.must(err)
 	defer db.close() //nolint:errcheck // the test is over
 	err = db.write(t.Context(), func(tx *writeTx) error {

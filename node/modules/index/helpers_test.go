@@ -25,6 +25,7 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/modules/index/postgres"
 )
 
 // patience is the timeout for every wait. It allows for a slow machine with the race detector enabled.
@@ -221,6 +222,7 @@ func (w *testEnv) restart(x *indexer, change ...func(*indexer)) *indexer {
 	r, err := replica.New(x.node)
 	w.must(err)
 	if x.index.Logger = x.node.Logger; x.index.Database != "" {
+		x.index.Postgres = postgres.Driver{}
 		w.must(Attach(r, x.index))
 	}
 	ctx, cancel := context.WithCancel(context.Background())

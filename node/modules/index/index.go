@@ -27,6 +27,8 @@ import (
 type Config struct {
 	// Database is "sqlite:FILE" or "postgres://USER:PASSWORD@HOST/DATABASE". The directory of FILE must exist.
 	Database string
+	// Postgres is required for a PostgreSQL database. For SQLite, the binary must import modernc.org/sqlite instead.
+	Postgres PostgresDriver
 	// Writer is this node's name among the indexers that share the database. If it is empty, the node only reads.
 	Writer string
 	// Apps are the application's code versions, latest first. The first one that implements [chain.Indexer] maintains
@@ -113,7 +115,7 @@ func Attach(node Node, cfg Config) error {
 		}
 	}
 	var err error
-	if x.db, err = openDatabase(cfg.Database, sessionName(x.genesis), x.writes()); err != nil {
+	if x.db, err = openDatabase(cfg.Postgres, cfg.Database, sessionName(x.genesis), x.writes()); err != nil {
 		return fmt.Errorf("index.database: %w", err)
 	}
 	if x.writes() {
@@ -143,7 +145,7 @@ func (x *Index) Run(ctx context.Context) {
 	case <-blocks.ready:
 	case <-ctx.Done():
 	}
-	if x.writes() && !x.db.postgres {
+	if x.writes() && x.db.postgres == nil {
 		jobs.Go(func() {
 			for wait.Sleep(ctx, checkpointEvery) {
 				x.setFailure(jobCheckpoint, x.db.checkpoint(ctx, maxLogPages))
