@@ -225,10 +225,31 @@ func (s *statusResponse) examineChain(v *validator, state signstate.State, known
 		s.add(reasonSilent, "chain %s: nothing has been signed since the import at %v; %s", v.ID, chain.Newest(), why)
 	case silence > v.maxSilence:
 		s.add(reasonSilent, "chain %s: nothing has been signed for %v; %s", v.ID, silence.Round(time.Second), why)
+	default:
+		s.checkCommits(v, out.Height)
 	}
 	if out.OtherKey {
 		s.add(reasonOtherKey, "chain %s: this machine cannot sign because its validator key differs from the cluster's",
 			v.ID)
+	}
+}
+
+// checkCommits reports a problem if the cluster has signed up to the given height, but its votes do not reach the
+// chain. One endpoint is enough, because a compromised node can show votes that it never published. Membership in the
+// validator set is not checked: only a compromised node would keep requesting votes for a validator outside the set.
+func (s *statusResponse) checkCommits(v *validator, signed int64) {
+	for _, w := range v.watchers {
+		state := w.status()
+		if state.missed < maxMissed || time.Since(state.blockTime) > v.maxSilence {
+			continue // old blocks come from a node that is stuck or catching up
+		}
+		advice := "Check that the validator is in the active set, and that its nodes have peers and are up to date"
+		if signed > state.height+1 {
+			advice = signstate.AheadAdvice
+		}
+		s.add(reasonSilent, "chain %s: the last %d commits at rpc %v, up to block %d, lack the validator's vote, "+
+			"although the cluster has signed height %d. %s", v.ID, state.missed, w.rpc, state.height, signed, advice)
+		return
 	}
 }
 

@@ -16,6 +16,9 @@ import (
 const (
 	// lookBack limits how many past commits a watcher reads when it starts or has fallen behind.
 	lookBack = 100
+	// maxMissed is the number of consecutive commits without the validator's vote at which the status becomes critical.
+	// A failover or an import misses fewer.
+	maxMissed = 10
 	// maxBackoff caps the exponential backoff after RPC errors, which starts from rpcPoll.
 	maxBackoff = 5 * time.Second
 	// maxFailures is how many consecutive attempts must fail without progress before an RPC endpoint is considered
@@ -37,6 +40,11 @@ type watcher struct {
 	memory *signstate.Memory
 	log    zerolog.Logger
 
+	// voted is the height above which no commit that was read contains a valid vote by the validator, and latest is the
+	// node's last status. Only run accesses them.
+	voted  int64
+	latest syncInfo
+
 	mu    sync.Mutex
 	state watchState
 }
@@ -45,6 +53,10 @@ type watchState struct {
 	height   int64 // commits have been checked up to this height
 	err      error // error of the last attempt, or nil
 	failures int   // consecutive attempts that failed without progress
+	// missed is the number of consecutive commits up to the node's latest block that lack the validator's vote, and
+	// blockTime is the time of that block. Both date from the last successful attempt.
+	missed    int64
+	blockTime time.Time
 }
 
 func (w *watcher) status() watchState {
@@ -70,7 +82,11 @@ func (w *watcher) run(ctx context.Context) {
 // record stores the result of a polling attempt, and logs when the endpoint goes down or recovers.
 func (w *watcher) record(height int64, err error) {
 	w.mu.Lock()
-	before, after := w.state, watchState{height: height, err: err}
+	before, after := w.state, w.state
+	after.height, after.err, after.failures = height, err, 0
+	if err == nil {
+		after.missed, after.blockTime = height-w.voted, w.latest.Time
+	}
 	if err != nil && height == before.height {
 		after.failures = before.failures + 1
 	}
@@ -97,6 +113,10 @@ func (w *watcher) readFrom(ctx context.Context, from int64) (int64, error) {
 		return from, err
 	}
 	oldest := max(min(from, node.Height-1), node.Height-lookBack, node.Earliest, 1)
+	w.latest, w.voted = node, min(w.voted, node.Height)
+	if oldest > from { // the commits that we skip may contain votes
+		w.voted = oldest - 1
+	}
 	if err := w.readHeight(ctx, node.Height); err != nil {
 		return from, err
 	}
@@ -123,7 +143,11 @@ func (w *watcher) readHeight(ctx context.Context, height int64) error {
 	if err != nil {
 		return err
 	}
-	if vote, ok := w.verify(precommit); ok && !w.memory.Has(vote) {
+	vote, ok := w.verify(precommit)
+	if ok {
+		w.voted = max(w.voted, height)
+	}
+	if ok && !w.memory.Has(vote) {
 		if err := w.judge(ctx, vote); err != nil {
 			return err
 		}

@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,8 +27,10 @@ type watchedHost struct {
 	node *fakeNode
 	rpc  *httptest.Server
 
-	mu     sync.Mutex
-	newest *types.Commit
+	mu        sync.Mutex
+	newest    *types.Commit
+	blockTime time.Time
+	earliest  int64 // if not 0, the commits from this height up to newest are served without votes
 }
 
 // newWatchedHost starts a signer and imports a state at height 7.
@@ -59,9 +63,14 @@ func (w *watchedHost) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/status":
 		_, _ = fmt.Fprintf(out, `{"result": {"node_info": {"network": %q}, "sync_info": {"catching_up": true,
-			"earliest_block_height": "%d", "latest_block_height": "%[2]d"}}}`, chain, w.newest.Height)
+			"earliest_block_height": "%d", "latest_block_height": "%d", "latest_block_time": %q}}}`, chain,
+			cmp.Or(w.earliest, w.newest.Height), w.newest.Height, w.blockTime.Format(time.RFC3339))
 	case "/commit":
-		text, _ := cmtjson.Marshal(types.SignedHeader{Commit: w.newest})
+		commit := w.newest
+		if height, _ := strconv.ParseInt(r.FormValue("height"), 10, 64); w.earliest > 0 && height != commit.Height {
+			commit = &types.Commit{Height: height, Signatures: []types.CommitSig{types.NewCommitSigAbsent()}}
+		}
+		text, _ := cmtjson.Marshal(types.SignedHeader{Commit: commit})
 		_, _ = fmt.Fprintf(out, `{"result": {"signed_header": %s}}`, text)
 	}
 }
@@ -130,6 +139,32 @@ func TestFirstForeignSignatureCloses(t *testing.T) {
 	w.show(w.precommit(15, cmtproto.BlockID{}))
 	w.node.prevote(t, "another signer", 15, 1)
 	w.fails("another signer has voted at 15/0/3", "export", "--out", t.TempDir())
+}
+
+// The cluster keeps signing, but its votes do not reach the chain.
+func TestMissedCommitsAreCritical(t *testing.T) {
+	t.Parallel()
+	const voted = 8
+	w := newWatchedHost(t)
+	w.show(w.own(voted))
+	missUntil := func(height int64, blockTime time.Time) {
+		forged := w.precommit(height, block(1))
+		forged.Signature[0] ^= 1
+		w.mu.Lock()
+		w.earliest, w.blockTime = voted, blockTime
+		w.mu.Unlock()
+		w.show(forged)
+	}
+	missUntil(voted+maxMissed-1, time.Now())
+	w.prints("OK", "status")
+	missUntil(voted+maxMissed, time.Now())
+	w.reports(reasonSilent, verdictCritical, "the last 10 commits")
+	missUntil(voted+maxMissed+1, time.Now().Add(-24*time.Hour)) // the node is far behind
+	w.prints("OK", "status")
+	missUntil(voted+maxMissed+2, time.Now())
+	w.reports(reasonSilent, verdictCritical, "the last 12 commits")
+	w.show(w.own(voted + maxMissed + 3))
+	w.prints("OK", "status")
 }
 
 func TestLyingRPC(t *testing.T) {
