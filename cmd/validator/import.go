@@ -27,7 +27,7 @@ type importer struct {
 func importCommand() *cobra.Command {
 	var i importer
 	cmd := &cobra.Command{
-		Use:   "import (--state FILE | --from-chain | --genesis FILE)",
+		Use:   "import (--state FILE | --from-chain --rpc URL | --genesis FILE)",
 		Short: "Start signing for a chain, taking over from its previous signer",
 		Long: "First stop the previous signer, and make sure that it cannot start again. Then import its state\n" +
 			"file on one of the machines. The file contains the last signed height/round/step (HRS), and the\n" +
@@ -45,14 +45,15 @@ func importCommand() *cobra.Command {
 	f.StringVar(&i.chainID, "chain-id", "", "ID of the chain to import (required if several chains are configured)")
 	f.StringArrayVar(&i.files, "state", nil, "state file of the previous signer; if repeated, the latest state is used")
 	f.BoolVar(&i.fromChain, "from-chain", false, "determine the last signed height/round/step from the chain instead "+
-		"of a state file")
+		"of a state file; requires --rpc")
 	f.StringVar(&i.genesis, "genesis", "", "genesis file of a new chain")
 	f.StringArrayVar(&i.rpc, "rpc", nil, "RPC URL of a trusted node, used instead of the first rpc in the config; "+
 		"may be repeated")
 	f.DurationVar(&i.wait, "wait", time.Minute, "how long to wait for new blocks")
 	f.BoolVar(&i.halted, "halted", false, "import even though the whole chain is stalled, once --wait has passed and "+
 		"there has been no block for 30s")
-	f.BoolVar(&i.force, "force", false, "trust the file if the config has no usable rpc; has no effect with --rpc")
+	f.BoolVar(&i.force, "force", false, "trust a state file if the config has no usable rpc, or a genesis file whose "+
+		"genesis_time has passed; has no effect with --rpc")
 	cmd.MarkFlagsOneRequired("state", "from-chain", "genesis")
 	cmd.MarkFlagsMutuallyExclusive("state", "from-chain", "genesis")
 	cmd.MarkFlagsMutuallyExclusive("force", "from-chain")
@@ -167,6 +168,9 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 		case errors.Is(err, errNoRPC):
 			return nil, fmt.Errorf("%w, and the chain's genesis_time has passed. Add --force if the key has never "+
 				"signed on this chain, or specify a node with --rpc", err)
+		case err == nil && !started && g.Time <= in.Time && len(i.rpc) == 0 && !i.force:
+			return nil, errors.New("the chain's genesis_time has passed, so the configured node may be hiding its " +
+				"blocks. Add --force if the key has never signed on this chain, or specify a node with --rpc")
 		case err == nil && !started && g.Time <= in.Time:
 			return nil, report(cmd, "warning: the genesis_time has passed, but no RPC endpoint has a block of this "+
 				"chain. If the key has already voted on this chain, run `baton-validator export --chain-id %s --out "+
@@ -179,12 +183,18 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 	if in.File != nil {
 		from = in.File.Height
 	}
+	// Without a signed height from a file, the endpoint alone decides which heights are opened. A compromised node of
+	// our own could name an old height, and then request conflicting votes.
+	if from <= 0 && len(i.rpc) == 0 {
+		return nil, errors.New("this import takes the last signed height from the chain, so it requires a trusted " +
+			"node. Add --rpc with the URL of a node that someone else runs")
+	}
 	if err := report(cmd, "watching the chain for votes by validator %v", chain.key.PubKey().Address()); err != nil {
 		return nil, err
 	}
 	sight, err := reader.watch(cmd.Context(), from, i.wait, i.halted)
 	switch {
-	case errors.Is(err, errNoRPC) && i.force && in.File != nil && len(i.rpc) == 0:
+	case errors.Is(err, errNoRPC) && i.force && len(i.rpc) == 0:
 		return nil, report(cmd, "warning: no RPC endpoint is available, so a stale state file or a running signer "+
 			"cannot be detected. If the file does not match the chain's height, nothing will be signed")
 	case errors.Is(err, errNoRPC):

@@ -44,7 +44,8 @@ func (c *fakeChain) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/status":
 		result = fmt.Sprintf(`{"node_info": {"network": %q}, "sync_info": {"earliest_block_height": "1",
-			"latest_block_height": "%d", "latest_block_time": %q, "catching_up": %v}}`, c.id, c.height,
+			"latest_block_height": "%d", "latest_block_time": %q, "earliest_block_time": %[3]q,
+			"catching_up": %v}}`, c.id, c.height,
 			time.Now().Add(-c.age).Format(time.RFC3339Nano), c.catchingUp)
 	case "/consensus_state":
 		result = fmt.Sprintf(`{"round_state": {"height/round/step": "%d/0/1"}}`, c.height+1-c.lag)
@@ -164,7 +165,7 @@ func TestConsensusBehindBlocks(t *testing.T) {
 	t.Parallel()
 	h, c := hostWithChain(t, ed25519.GenPrivKey())
 	c.set(func() { c.lag = 20 })
-	out := h.prints("now signing", "import", "--from-chain")
+	out := h.prints("now signing", "import", "--from-chain", "--rpc", h.load().Chains[0].RPC[0])
 	c.set(func() {
 		if want := fmt.Sprintf(" %d/0/0", c.height); !strings.Contains(out, want) {
 			t.Errorf("%s; want%s", out, want)
@@ -176,18 +177,19 @@ func TestConsensusBehindBlocks(t *testing.T) {
 // to be far ahead and to have a vote by the validator at every height.
 func TestCommandsIgnoreStrangers(t *testing.T) {
 	t.Parallel()
-	h, c := hostWithChain(t, ed25519.GenPrivKey())
+	key := ed25519.GenPrivKey()
+	h, c := hostWithChain(t, key)
 	hostile := httptest.NewServer(&fakeChain{id: chain, address: c.address, height: 5_000_000, voted: math.MaxInt64})
 	defer hostile.Close()
 	h.edit(func(cfg *config) { cfg.Chains[0].RPC = append(cfg.Chains[0].RPC, hostile.URL) })
 	h.start()
-	h.prints("above height/round/step 10", "import", "--from-chain")
+	h.prints("above height/round/step 10", "import", "--state", h.state(key, chain, 95))
 	c.set(func() { c.voted = math.MaxInt64 }) // export must ignore even the first endpoint
 	out := t.TempDir()
 	h.prints("key: "+filepath.Join(out, validatorKeyFile), "export", "--out", out)
 	h.prints("warning: the chain was already exported", "export", "--out", out)
 	c.set(func() { c.catchingUp = true })
-	h.fails("no usable RPC endpoint", "import", "--from-chain")
+	h.fails("no usable RPC endpoint", "import", "--state", h.state(key, chain, 95))
 }
 
 // The first rpc entry is a compromised node. If --rpc points to an honest node, the compromised node can neither lower
@@ -201,6 +203,26 @@ func TestImportBesideACompromisedRPC(t *testing.T) {
 		first.set(func() { first.height = lie })
 		h.prints("above height/round/step 70", "import", "--from-chain", "--rpc", honest.URL)
 	}
+}
+
+// The first rpc entry may be compromised, so it never decides alone which heights the cluster may sign.
+func TestImportFromChainRequiresRPC(t *testing.T) {
+	t.Parallel()
+	key := ed25519.GenPrivKey()
+	h, first := hostWithChain(t, key)
+	genesis := h.genesis(chain, 1, time.Now().Add(-time.Hour))
+	unused := filepath.Join(t.TempDir(), "priv_validator_state.json")
+	write(t, unused, `{"height": "0", "round": 0, "step": 0}`)
+	h.fails("Add --rpc", "import", "--from-chain")
+	h.fails("Add --rpc", "import", "--force", "--state", unused)
+	h.fails("Add --rpc", "import", "--force", "--genesis", genesis)
+	first.set(func() { first.height = 0 })
+	h.fails("may be hiding its blocks", "import", "--genesis", genesis)
+	h.fails("not imported", "status")
+
+	honest := httptest.NewServer(&fakeChain{id: chain, address: first.address, height: 7000, voted: 95})
+	t.Cleanup(honest.Close)
+	h.prints("above height/round/step 70", "import", "--genesis", genesis, "--rpc", honest.URL)
 }
 
 func TestTypoIsLowered(t *testing.T) {

@@ -210,7 +210,7 @@ func TestSecretsOfAnRPC(t *testing.T) {
 	secret := strings.Replace(server.URL, "//", "//me:SECRET1@", 1) + "/SECRET2/?key=SECRET3"
 	h := newHost(t, key, chainConfig{ID: chain, Node: "tcp://" + freeAddress(t), RPC: []string{secret}})
 	h.start()
-	h.prints("now signing", "import", "--from-chain")
+	h.prints("now signing", "import", "--from-chain", "--rpc", secret)
 
 	var all strings.Builder
 	note := func(args ...string) {
@@ -223,10 +223,10 @@ func TestSecretsOfAnRPC(t *testing.T) {
 		response.Store(status)
 		h.reports(reasonUnwatched, verdictCritical, text)
 		note("status")
-		note("import", "--from-chain")
+		note("import", "--from-chain", "--rpc", secret)
 	}
 	server.Close()
-	note("import", "--from-chain")
+	note("import", "--from-chain", "--rpc", secret)
 	note("import", "--from-chain", "--rpc", "ftp"+secret)
 	h.edit(func(c *config) { c.Chains[0].RPC = []string{"ftp" + secret} })
 	note("status")

@@ -37,7 +37,8 @@ func genesisRequest(i Import, have Chain, state []byte) ([]byte, error) {
 	first := HRS{Height: i.Genesis.Height}
 	switch {
 	case have.Alarmed(): // the foreign vote may belong to the very chain that this genesis file starts (M14)
-		return nil, fmt.Errorf("%w at %v. Stop that signer, and import with --from-chain", ErrForeign, have.Foreign)
+		return nil, fmt.Errorf("%w at %v. Stop that signer, and import with --from-chain --rpc URL", ErrForeign,
+			have.Foreign)
 	case i.Asked > first.Height:
 		return nil, fmt.Errorf("%w: a node is requesting signatures at height %d. Stop that node if it is on the "+
 			"previous chain, or pass its RPC URL with --rpc", ErrStarted, i.Asked)

@@ -175,8 +175,8 @@ func (i Import) check(have Chain, elsewhere bool) error {
 			i.File.Height, s.Height, AheadAdvice)
 	case i.File.Compare(s.Signature) < 0:
 		return fmt.Errorf("%w: the file is at %v, but the chain has a vote at %v. Copy the file again after its "+
-			"signer has stopped. If the file is lost, run `baton-validator import --from-chain`", ErrOldFile, *i.File,
-			s.Signature)
+			"signer has stopped. If the file is lost, run `baton-validator import --from-chain --rpc URL`",
+			ErrOldFile, *i.File, s.Signature)
 	}
 	return checkDistance(i.File.Height, s.Height)
 }

@@ -122,7 +122,7 @@ func checkDistance(last, now int64) error {
 	switch {
 	case now-last > maxImportDistance:
 		return fmt.Errorf("%w: the state is at height %d, but the chain is at %d. Import the latest state file or, "+
-			"if there is none, run `baton-validator import --from-chain`", ErrImportDistance, last, now)
+			"if there is none, run `baton-validator import --from-chain --rpc URL`", ErrImportDistance, last, now)
 	case last-now > maxImportDistance:
 		return fmt.Errorf("%w: the state is at height %d, but the node is at %d. If the node has caught up, the "+
 			"state is wrong: import the correct state file", ErrImportDistance, last, now)

@@ -29,6 +29,9 @@ func copyFile(t *testing.T, from, to string) {
 	}
 }
 
+// trustedRPC returns the --rpc flag for another validator's node.
+func (n *testnet) trustedRPC() string { return "--rpc=http://" + n.ip(0) + ":26657" }
+
 // importNew imports the chain from its genesis file, before the chain starts.
 func (n *testnet) importNew(t *testing.T) {
 	t.Helper()
@@ -220,7 +223,7 @@ func (n *testnet) loseAllDirs(t *testing.T) {
 	if now := len(n.witness.all()); now > signatures {
 		t.Errorf("%d signatures with empty directories", now-signatures)
 	}
-	n.machines[0].command(t, "import", "--from-chain")
+	n.machines[0].command(t, "import", "--from-chain", n.trustedRPC())
 	n.signs(t, "after the loss of all directories and an import")
 }
 

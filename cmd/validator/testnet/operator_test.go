@@ -112,14 +112,14 @@ func TestOperator(t *testing.T) {
 	// The old node is still running. Stop one of the other validators, so that every block needs the old node's vote.
 	n.others[2].end(syscall.SIGKILL)
 	m.refuses(t, "another signer is still active", "import", "--state", n.oldState())
-	m.refuses(t, "another signer is still active", "import", "--from-chain")
+	m.refuses(t, "another signer is still active", "import", "--from-chain", n.trustedRPC())
 	n.others[2].start(t)
 	n.oldNode.end(syscall.SIGTERM)
 	stopped := height(n.ip(0))
 	until(t, "the chain advances", func() bool { return height(n.ip(0)) > stopped+2 })
 
 	m.refuses(t, "older than the validator's last signature", "import", "--state", stale)
-	m.refuses(t, "older than the validator's last signature", "import", "--force", "--state", fresh)
+	m.refuses(t, "older than the validator's last signature", "import", "--force", "--state", fresh, n.trustedRPC())
 	last := readState(t, n.oldState())
 	typo, tmkms := filepath.Join(n.dir, "typo.json"), filepath.Join(n.dir, "tmkms.json")
 	writeJSON(t, typo, map[string]any{"height": fmt.Sprint(height(n.ip(0)) + 900), "round": 0, "step": 3})
@@ -149,8 +149,8 @@ func TestOperator(t *testing.T) {
 	}
 	n.roles(t)
 	m.refuses(t, "older than the validator's last signature", "import", "--state", n.oldState())
-	m.refuses(t, "older than the validator's last signature", "import", "--state", fresh)
-	m.command(t, "import", "--from-chain")
+	m.refuses(t, "older than the validator's last signature", "import", "--state", fresh, n.trustedRPC())
+	m.command(t, "import", "--from-chain", n.trustedRPC())
 	n.signs(t, "after the loss of all directories")
 
 	m.command(t, "export", "--state", n.oldState())

@@ -227,7 +227,7 @@ func TestWatchReturningMajority(t *testing.T) {
 	n.closes(t, back...)
 	n.caughtUp(t, back[0])
 	until(t, "the last votes of the old node have passed, and the import succeeds", func() bool {
-		_, err := back[0].try("import", "--from-chain")
+		_, err := back[0].try("import", "--from-chain", n.trustedRPC())
 		return err == nil
 	})
 	n.signs(t, "after the alarm")
