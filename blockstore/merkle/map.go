@@ -151,6 +151,9 @@ type rangeWalk struct {
 
 // visit walks the subtree rooted at r in key order. It returns false once the iteration is finished.
 func (w *rangeWalk) visit(r ref) (bool, error) {
+	if outside, more := w.outside(); outside { // a seek must not load the siblings of the nodes on its path
+		return more, nil
+	}
 	depth := len(w.at)
 	defer func() { w.at = w.at[:depth] }()
 	n, err := w.tree.load(r, depth)
@@ -160,11 +163,8 @@ func (w *rangeWalk) visit(r ref) (bool, error) {
 	for own, i := n.path(), 0; i < int(own.len); i++ {
 		w.at = append(w.at, own.at(i))
 	}
-	if !w.open && bytes.Compare(w.at, w.to) >= 0 {
-		return w.back, nil // all keys here are above the range
-	}
-	if bytes.Compare(w.at, w.from[:min(len(w.from), len(w.at))]) < 0 {
-		return !w.back, nil // all keys here are below the range
+	if outside, more := w.outside(); outside {
+		return more, nil
 	}
 	inRange := n.hasValue && bytes.Compare(w.at, w.from) >= 0
 	if inRange && !w.back && !w.fn(w.pack(), n.value()) {
@@ -189,6 +189,15 @@ func (w *rangeWalk) visit(r ref) (bool, error) {
 		return w.fn(w.pack(), n.value()), nil
 	}
 	return true, nil
+}
+
+// outside reports whether all keys with the current prefix are outside the range and, if so, whether the range is still
+// ahead of the iteration.
+func (w *rangeWalk) outside() (outside, more bool) {
+	if !w.open && bytes.Compare(w.at, w.to) >= 0 {
+		return true, w.back
+	}
+	return bytes.Compare(w.at, w.from[:min(len(w.from), len(w.at))]) < 0, !w.back
 }
 
 func (w *rangeWalk) pack() []byte {
