@@ -91,7 +91,6 @@ func (t *Tx) runsDue() bool {
 type dueProgress struct {
 	count    int
 	accesses int
-	passed   queuePositions
 	over     bool // no more messages are due in this block
 }
 
@@ -108,7 +107,7 @@ func (ex *execution) nextDue() (*scheduledMessage, error) {
 	case d.count >= maxScheduled || d.accesses >= maxDueAccesses || ex.overlay.eventBytes >= maxDueEventBytes:
 		return nil, nil
 	}
-	first, err := ex.overlay.firstQueued(p.switches(), d.passed)
+	first, err := ex.overlay.firstQueued(p.switches())
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +160,6 @@ func (m *dueMessage) execute(r *execution, ctx *Context) error {
 	}
 	r.due.count++
 	r.due.accesses += r.overlay.accesses - before
-	r.due.passed.pass(w)
 	r.overlay.accesses = before // scheduled messages do not use up the clients' access budget
 	return nil
 }

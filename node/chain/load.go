@@ -76,6 +76,8 @@ func (c *Context) Load(request string) ([]byte, error) {
 	if l.err = nil; err != nil {
 		l.err = fmt.Errorf("%w %s: %w", ErrLoad, codec.Quoted([]byte(request)), err)
 	}
+	c.overlay.chargeRead(len(answer))
+	c.overlay.endIfExhausted()
 	return answer, l.err
 }
 

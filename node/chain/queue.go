@@ -49,27 +49,14 @@ func (q queued) before(other queued) bool {
 	return q.timer < other.timer
 }
 
-// queuePositions holds, for each queue, the key at which to resume scanning, or nil to start at the beginning. It
-// saves a block from repeatedly scanning past the entries that it has already deleted.
-type queuePositions struct{ onTime, postponed []byte }
-
-// pass advances the position past w, which has just been removed from the head of its queue.
-func (p *queuePositions) pass(w *scheduledMessage) {
-	if w.postponed > 0 {
-		p.postponed = w.queueKey()
-	} else {
-		p.onTime = w.queueKey()
-	}
-}
-
 // firstQueued returns the earliest entry across both queues. switches is the number of upgrades that the chain has
 // completed.
-func (o *overlay) firstQueued(switches uint32, from queuePositions) (queued, error) {
-	_, onTime, err := o.firstOfQueue(keyQueuePrefix, from.onTime)
+func (o *overlay) firstQueued(switches uint32) (queued, error) {
+	_, onTime, err := o.firstOfQueue(keyQueuePrefix)
 	if err != nil {
 		return queued{}, err
 	}
-	key, postponed, err := o.firstOfQueue(keyPostponedPrefix, from.postponed)
+	key, postponed, err := o.firstOfQueue(keyPostponedPrefix)
 	if err != nil {
 		return queued{}, err
 	}
@@ -84,11 +71,8 @@ func (o *overlay) firstQueued(switches uint32, from queuePositions) (queued, err
 
 // firstOfQueue returns the first entry of the queue stored under prefix, and its key. The key is nil if the queue is
 // empty.
-func (o *overlay) firstOfQueue(prefix string, from []byte) (key []byte, first queued, err error) {
-	if from == nil {
-		from = []byte(prefix)
-	}
-	err = o.walk(from, codec.PrefixEnd([]byte(prefix)), func(k string, _ []byte) bool {
+func (o *overlay) firstOfQueue(prefix string) (key []byte, first queued, err error) {
+	err = o.walk([]byte(prefix), codec.PrefixEnd([]byte(prefix)), func(k string, _ []byte) bool {
 		key = []byte(k)
 		first = queued{timer: timerOfKey(k), dueMs: int64(binary.BigEndian.Uint64(key[len(key)-16:]))}
 		return false
@@ -98,7 +82,7 @@ func (o *overlay) firstOfQueue(prefix string, from []byte) (key []byte, first qu
 
 // readNextDue sets p.dueMs to the due time of the earliest scheduled message in tree. p.earlier must already be set.
 func (p *params) readNextDue(tree *merkle.Map) error {
-	first, err := newOverlay(tree).firstQueued(p.switches(), queuePositions{})
+	first, err := newOverlay(tree).firstQueued(p.switches())
 	if err != nil {
 		return fmt.Errorf("read the queue of messages: %w", err)
 	}

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -13,7 +14,7 @@ import (
 // Range and RangeBack return the same entries as a sorted Go map after any sequence of writes, reads and rollbacks,
 // including writes made during the iteration.
 func TestRangeAgainstNaiveMap(t *testing.T) {
-	for seed := range uint64(600) {
+	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		key := func() string {
 			k := make([]byte, 1+rng.IntN(3))
@@ -27,7 +28,7 @@ func TestRangeAgainstNaiveMap(t *testing.T) {
 			{Key: appKey("ap", []byte("k")), Value: []byte("another App's")},
 			{Key: appKey("app2", []byte("k")), Value: []byte("another App's")},
 		}
-		for range rng.IntN(12) {
+		for range rng.IntN(100) {
 			k, v := key(), fmt.Sprint(rng.IntN(100))
 			if _, twice := want[k]; !twice {
 				want[k] = v
@@ -53,7 +54,7 @@ func TestRangeAgainstNaiveMap(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for range 6 {
+		for range 20 {
 			ctx.overlay.begin()
 			before := maps.Clone(want)
 			for range rng.IntN(6) {
@@ -70,7 +71,7 @@ func TestRangeAgainstNaiveMap(t *testing.T) {
 				to = []byte(key())
 			}
 			last, stopAfter, changing := "", 1+rng.IntN(20), rng.IntN(2) == 0
-			back, walk := seed%2 == 1, ctx.Range
+			back, walk := rng.IntN(2) == 0, ctx.Range
 			if back {
 				last, walk = "\xff\xff\xff\xff", ctx.RangeBack
 			}
@@ -97,6 +98,10 @@ func TestRangeAgainstNaiveMap(t *testing.T) {
 				_ = v
 				if changing {
 					change(key())
+					_ = ctx.Try(func() error { // a nested range sees a deletion that is then rolled back
+						return cmp.Or(ctx.Delete([]byte(key())),
+							ctx.Range([]byte(key()), nil, func(_, _ []byte) bool { return false }), errGiveUp)
+					})
 				}
 				stopAfter--
 				return stopAfter > 0

@@ -69,6 +69,7 @@ func (c *Context) Stop(t Timer) (bool, error) {
 	w, err := o.scheduled(t)
 	waits := w != nil && !w.migrates()
 	if waits {
+		o.chargeRead(len(w.message))
 		err = o.removeScheduled(w)
 	}
 	o.leave()
@@ -99,7 +100,7 @@ func (s *State) Backlog() (typ string, err error) {
 		return "", nil
 	}
 	o := newOverlay(s.tree)
-	first, err := o.firstQueued(s.params.switches(), queuePositions{})
+	first, err := o.firstQueued(s.params.switches())
 	if err != nil {
 		return "", err
 	}

@@ -1,0 +1,226 @@
+package chain
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+var (
+	jobsByRank = NewIndex("rank", func(_, rank uint64) uint64 { return rank })
+	rankedJobs = NewMap("jobs", jobsByRank)
+)
+
+// costStep is the body of a handler's loop. i counts the iterations from 0.
+type costStep func(ctx *Context, i uint64) error
+
+func newCostContext(base *merkle.Map) *Context {
+	ctx := &Context{overlay: newOverlay(base), app: "app"}
+	ctx.overlay.begin()
+	return ctx
+}
+
+func (step costStep) repeat(tb testing.TB, ctx *Context, n uint64) {
+	tb.Helper()
+	for i := range n {
+		if err := step(ctx, i); err != nil {
+			tb.Fatal(err)
+		}
+	}
+}
+
+// commit returns the state after n steps.
+func (step costStep) commit(tb testing.TB, ctx *Context, n uint64) *merkle.Map {
+	tb.Helper()
+	step.repeat(tb, ctx, n)
+	tree, _, err := ctx.overlay.commit()
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return tree
+}
+
+func storeJobs(tb testing.TB, n uint64) *merkle.Map {
+	tb.Helper()
+	push := costStep(func(ctx *Context, i uint64) error { return rankedJobs.Set(ctx, i, i*7919%n) })
+	return push.commit(tb, newCostContext(merkle.Empty(nil)), n)
+}
+
+// queuePatterns returns loops whose ranges start with more and more deleted or rolled-back entries.
+func queuePatterns() map[string]costStep {
+	const unused = uint64(1 << 32) // above the keys of storeJobs
+	pop := func(each func(Reader, Span, func(_, _ uint64) (bool, error)) error, s Span) costStep {
+		return func(ctx *Context, _ uint64) error {
+			return each(ctx, s, func(id, _ uint64) (bool, error) { return false, rankedJobs.Delete(ctx, id) })
+		}
+	}
+	first, last := pop(rankedJobs.Range, All()), pop(rankedJobs.Range, All().Reverse())
+	return map[string]costStep{
+		"first":          first,
+		"last":           last,
+		"first of index": pop(jobsByRank.Range, All()),
+		"last of index":  pop(jobsByRank.Range, All().Reverse()),
+		"push and pop": func(ctx *Context, i uint64) error {
+			return cmp.Or(rankedJobs.Set(ctx, unused+i, 0), last(ctx, i))
+		},
+		"rolled back": func(ctx *Context, i uint64) error {
+			_ = ctx.Try(func() error {
+				return cmp.Or(rankedJobs.Set(ctx, unused+i, 0), last(ctx, i), last(ctx, i), errGiveUp)
+			})
+			return last(ctx, i)
+		},
+	}
+}
+
+// The test counts allocations instead of time. A range allocates for every entry that it examines.
+func TestQueuesRunInLinearTime(t *testing.T) {
+	const few, many = 250, 1000
+	base := storeJobs(t, 2*many)
+	for name, step := range queuePatterns() {
+		cost := func(n uint64) float64 {
+			return testing.AllocsPerRun(1, func() { step.repeat(t, newCostContext(base), n) })
+		}
+		if ratio := cost(many) / cost(few); ratio > 5 {
+			t.Errorf("%s: %d steps cost %.1f times as much as %d", name, many, ratio, few)
+		}
+	}
+}
+
+func BenchmarkQueue(b *testing.B) {
+	base := storeJobs(b, 20_000)
+	for name, step := range queuePatterns() {
+		for _, n := range []uint64{4000, 16_000} {
+			b.Run(fmt.Sprintf("%s/%d", name, n), func(b *testing.B) {
+				for b.Loop() {
+					step.repeat(b, newCostContext(base), n)
+				}
+			})
+		}
+	}
+}
+
+// inflateAccount gives account i the maximum number of holdings, less one.
+func inflateAccount(ctx *Context, i uint64) error {
+	cell, err := ctx.overlay.account(inflatedAccount(i))
+	if err != nil {
+		return err
+	}
+	for asset := range maxHoldings - 1 {
+		ctx.overlay.change(cell).set(fmt.Sprintf("z%05d", asset), NewAmount(1))
+	}
+	return nil
+}
+
+func inflatedAccount(i uint64) PublicKey { return PublicKey{9, 9, byte(i)} }
+
+func readInflatedAccount(ctx *Context, i uint64) error {
+	_, err := ctx.Balance(inflatedAccount(i), NativeAsset)
+	return err
+}
+
+// A leader has cached what its rejected transactions read, and a follower has not. Both must count the same accesses.
+func TestReadsAreChargedBySize(t *testing.T) {
+	const accounts, sizeAccesses = 6, 50
+	key, large := []byte("k"), make([]byte, sizeAccesses*readBytesPerAccess)
+	base := costStep(func(ctx *Context, i uint64) error {
+		return cmp.Or(ctx.Set(key, large), inflateAccount(ctx, i))
+	}).commit(t, newCostContext(merkle.Empty(nil)), accounts)
+	get := func(key []byte) costStep {
+		return func(ctx *Context, _ uint64) error {
+			_, _, err := ctx.Get(key)
+			return err
+		}
+	}
+	scan := func(ctx *Context, _ uint64) error { return ctx.Range(nil, nil, func(_, _ []byte) bool { return true }) }
+	for name, tt := range map[string]struct {
+		step  costStep
+		steps uint64
+		want  int
+	}{
+		"a large value": {get(key), 2, 2 * (1 + sizeAccesses)},
+		"a large key":   {get(large), 1, 1 + sizeAccesses},
+		"a range":       {scan, 1, 2 + sizeAccesses},
+		"a deletion":    {func(ctx *Context, _ uint64) error { return ctx.Delete(key) }, 1, 1 + sizeAccesses},
+		"one account":   {func(ctx *Context, _ uint64) error { return readInflatedAccount(ctx, 0) }, 100, 100},
+		"four accounts": {readInflatedAccount, 4, 4},
+		"six accounts":  {readInflatedAccount, 6, 6 + 2*((maxHoldings-1)/holdingsPerAccess)},
+	} {
+		ctx := newCostContext(base)
+		for _, cache := range []string{"cold", "warm"} {
+			before := ctx.overlay.accesses
+			tt.step.repeat(t, ctx, tt.steps)
+			if got := ctx.overlay.accesses - before; got != tt.want {
+				t.Errorf("%s, %s cache: %d accesses, want %d", name, cache, got, tt.want)
+			}
+			ctx.overlay.rollback()
+		}
+	}
+}
+
+// BenchmarkWorstTransaction repeats an expensive operation until the default access or event limit ends the
+// transaction. The state is in memory, so the results exclude disk reads.
+func BenchmarkWorstTransaction(b *testing.B) {
+	const longKey = 500
+	numbers := NewValue[[]uint16]("numbers")
+	deepKey := func(i uint64) []byte { return bytes.Repeat([]byte{'d'}, int(i)+1) }
+	stop := func(_, _ []byte) bool { return false }
+	var nest costStep
+	nest = func(ctx *Context, i uint64) error { return ctx.Try(func() error { return nest(ctx, i) }) }
+	for name, tt := range map[string]struct {
+		prepare costStep
+		entries uint64
+		step    costStep
+	}{
+		"writes": {step: func(ctx *Context, i uint64) error {
+			return cmp.Or(ctx.Set(binary.LittleEndian.AppendUint64(nil, i), nil), ctx.Range(nil, nil, stop))
+		}},
+		"nested Try": {step: nest},
+		"timers": {step: func(ctx *Context, _ uint64) error {
+			_, err := ctx.At(time.Time{}, struct{}{})
+			return err
+		}},
+		"large values": {
+			func(ctx *Context, _ uint64) error { return numbers.Set(ctx, make([]uint16, 500_000)) }, 1,
+			func(ctx *Context, _ uint64) error {
+				_, err := numbers.Get(ctx)
+				return err
+			},
+		},
+		"deep tree": { // every nibble of the longest key is a branch
+			func(ctx *Context, i uint64) error {
+				return cmp.Or(ctx.Set(append(deepKey(i), 'a'), nil), ctx.Set(append(deepKey(i), 'A'), nil))
+			}, longKey,
+			func(ctx *Context, _ uint64) error { return ctx.RangeBack(nil, nil, stop) },
+		},
+		"large accounts": {inflateAccount, 110, readInflatedAccount},
+		"new holdings": {inflateAccount, 1, func(ctx *Context, _ uint64) error {
+			account, one := inflatedAccount(0), NewAmount(1)
+			return cmp.Or(ctx.Mint(account, "a", one), ctx.Burn(account, "a", one))
+		}},
+	} {
+		b.Run(name, func(b *testing.B) {
+			ws := newWallets(1)
+			app := newTryApp(func(ctx *Context, _ int64) (err error) {
+				for i := uint64(0); err == nil; i++ {
+					err = tt.step(ctx, i)
+				}
+				return err
+			})
+			e, s := newChain(b, testGenesis(ws), app)
+			s.tree = tt.prepare.commit(b, &Context{overlay: newOverlay(s.tree), app: app.Name()}, tt.entries)
+			for b.Loop() {
+				_, _, results := mustBuild(b, e, s, mustParse(b, e, scriptTx(ws[0], 0, 0))...)
+				if reason := fmt.Sprint(results[0].Err); !strings.Contains(reason, "accesses the state") &&
+					!strings.Contains(reason, "events are limited") {
+					b.Fatalf("the transaction did not reach a limit: %s", reason)
+				}
+			}
+		})
+	}
+}
