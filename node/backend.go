@@ -167,6 +167,7 @@ func (n *Node) selfStatus() api.NodeReport {
 		StoredHistory: n.base.StoredHistory(), Fingerprints: n.base.Fingerprints,
 	}
 	r.Backup = n.backups.Newest()
+	r.Exporting = n.backups.Exporting()
 	r.FreeBytes = n.health.FreeBytes()
 	r.LeadsLast = n.cfg.LeadLast
 	r.PendingRestart = n.base.PendingRestart()

@@ -2,9 +2,11 @@ package node
 
 import (
 	"context"
+	"io"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 )
 
@@ -26,12 +28,26 @@ func (n *Node) BackupStatus(context.Context) (api.BackupStatus, error) {
 	offset, _ := n.clocks.Offset()
 	signed, _ := n.store.SignerRecord()
 	base := n.store.HistoryBase()
+	versions := n.finals.State().Versions()
 	s := api.BackupStatus{
 		ID: n.cfg.ID, Cluster: block.Hash(n.base.ClusterID()), Genesis: n.finals.Genesis().Hash(),
 		Joined: n.store.Synced() > 0, Ready: n.Ready() == nil && offset.Abs() < maxBackupClockOffset,
 		Blocks: api.HeightRange{From: base, To: signed}, Rotations: n.Signers().Rotations, Record: n.backups.Record(),
+		VersionFrom: versions[len(versions)-1].From,
+		StartedAt:   time.Now().Add(-time.Since(n.start)).UnixMilli(), // the clock may have been set since the start
+	}
+	for _, m := range n.Cluster().Members {
+		if health.Fresh(m) {
+			s.Exporting = max(s.Exporting, m.Exporting)
+		}
 	}
 	return s, nil
+}
+
+// ExportState implements server.Backups.
+func (n *Node) ExportState(ctx context.Context, w io.Writer) error {
+	defer n.backups.TrackExport(n.finals.Height())()
+	return n.Reader.ExportState(ctx, w)
 }
 
 // RecordBackup implements server.Backups.

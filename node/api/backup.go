@@ -7,15 +7,17 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// Backup describes a state snapshot in the backup store (backup.to).
+// Backup describes the latest state snapshot in the backup store (backup.to), and the blocks around it.
 type Backup struct {
-	// Time is when the snapshot was saved, in Unix milliseconds, according to the node that saved it.
+	// Time is the time up to which all final blocks are known to be backed up, in Unix milliseconds.
 	Time int64 `json:"time"`
 	// Height is the block height of the snapshot.
 	Height block.Height `json:"height"`
 	// From is the start of the contiguous range of blocks, ending at Height, that is known to be backed up. It is 0 if
 	// no such blocks are backed up.
 	From block.Height `json:"from"`
+	// To is the last block that follows the snapshot without a gap, or Height if no later block is backed up.
+	To block.Height `json:"to"`
 }
 
 // String describes the snapshot height and the range of blocks for an operator.
@@ -48,6 +50,8 @@ type BackupRecord struct {
 	// State is the name of the latest state snapshot, or "" if there is none. Newest describes that snapshot.
 	State  string `json:"state"`
 	Newest Backup `json:"newest"`
+	// StateTime is when that snapshot was taken, in Unix milliseconds, or 0 if there is none.
+	StateTime int64 `json:"state_time,omitempty"`
 	// Saved lists the ranges of backed-up blocks in ascending order. Adjacent ranges are merged.
 	Saved []HeightRange `json:"saved,omitempty"`
 	// StateCostMs is how long the node took to send the last snapshot that it saved, in milliseconds.
@@ -75,7 +79,13 @@ type BackupStatus struct {
 	Blocks HeightRange `json:"blocks"`
 	// Rotations lists the processor key rotations in the node's final chain.
 	Rotations []block.Rotation `json:"rotations"`
-	Record    BackupRecord     `json:"record"`
+	// VersionFrom is the first height that the chain's current application version executes.
+	VersionFrom block.Height `json:"version_from"`
+	// StartedAt is when the node's process started, in Unix milliseconds.
+	StartedAt int64 `json:"started_at"`
+	// Exporting is the highest [NodeReport.Exporting] among the responding members, including this node.
+	Exporting block.Height `json:"exporting"`
+	Record    BackupRecord `json:"record"`
 }
 
 // ImportedHistory is the response to POST /history on the admin socket.

@@ -113,6 +113,9 @@ type NodeReport struct {
 	StoredHistory
 	// Backup is the latest backup that the node knows about.
 	Backup Backup `json:"backup,omitzero"`
+	// Exporting is the height at which the node started to export a state for a backup. It is 0 if no export is
+	// running, or if the node's last backup failed.
+	Exporting block.Height `json:"exporting,omitempty"`
 	// Speed contains the measurements used to move leadership away from slow nodes. It is zero while a health problem
 	// makes the node unfit to lead anyway.
 	Speed Speed `json:"speed,omitzero"`

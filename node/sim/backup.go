@@ -166,7 +166,7 @@ func (m *machine) backUp(to *storage) (backup.Result, error) {
 	}
 	job := backup.Job{
 		Node: backedUpNode{n, p}, Store: to, Recipient: to.key.Identity.Recipient(), Source: to.key.Source, KeepDays: 1,
-		Scheduled: true, Interval: backupEvery * 4 / 5,
+		Scheduled: true, Interval: backupEvery * 4 / 5, BlockInterval: backupEvery,
 	}
 	res, err := job.Run(p.ctx)
 	m.c.logf("%s backs up: %+v: %v", m.id, res, err)

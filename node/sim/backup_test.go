@@ -1,9 +1,13 @@
 package sim
 
 import (
+	"context"
+	"io"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/node/admin/backup"
 	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 )
@@ -102,5 +106,68 @@ func TestPruningWaitsForBackups(t *testing.T) {
 		if _, warns := health.Find(saved.node().Status().Problems, api.ReasonBackup); warns {
 			p.problem("%s warns of a new backup", saved.id)
 		}
+	})
+}
+
+// streamingNode does not buffer its state export, so that a slow store keeps the export running.
+type streamingNode struct{ backedUpNode }
+
+func (n streamingNode) ExportState(ctx context.Context, w io.Writer) error {
+	return n.node.ExportState(ctx, w)
+}
+
+// heldStates is a backup store that accepts no state until release is closed.
+type heldStates struct {
+	backup.Store
+	release chan struct{}
+}
+
+func (s heldStates) Put(ctx context.Context, name string, r io.Reader) error {
+	if strings.Contains(name, "/states/") {
+		<-s.release
+	}
+	return s.Store.Put(ctx, name, r)
+}
+
+// While a node exports a state, it keeps saving blocks, and the other nodes do not start exports of their own.
+func TestBackupsDuringAnExport(t *testing.T) {
+	if testing.Short() || raceEnabled {
+		t.Skip("too long for -short and -race")
+	}
+	mustHaveNoProblems(t, func(p *testCluster, a, b, _ *machine) {
+		d := p.newRestoreScenario(&Fault{})
+		d.setUp(true)
+		d.mark(5)
+		store := heldStates{d.store, make(chan struct{})}
+		job := backup.Job{
+			Node: streamingNode{backedUpNode{a.node(), a.run}}, Store: store, Source: d.store.key.Source,
+			Recipient: d.store.key.Identity.Recipient(), BlockInterval: backupEvery,
+		}
+		done := make(chan error, 1)
+		go func() {
+			_, err := job.Run(t.Context())
+			done <- err
+		}()
+		status := func(m *machine) api.BackupStatus {
+			s, err := m.node().BackupStatus(t.Context())
+			if err != nil {
+				t.Error(err)
+			}
+			return s
+		}
+		p.await("the export is reported", func() bool { return status(b).Exporting > 0 && status(b).Ready })
+		d.mark(5)
+		p.await("the new blocks are saved", func() bool {
+			saved := status(a).Record.Saved
+			return len(saved) == 1 && saved[0].To >= d.receipts[len(d.receipts)-1].Height
+		})
+		if res, err := b.backUp(d.store); err != nil || res.State != "" {
+			p.problem("%s does not wait for the export: %+v: %v", b.id, res, err)
+		}
+		close(store.release)
+		if err := <-done; err != nil {
+			p.problem("the export fails: %v", err)
+		}
+		p.await("the export is no longer reported", func() bool { return status(b).Exporting == 0 })
 	})
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
 )
 
-// A soak run takes backups ten times as often as baton-backup.timer, so that more faults coincide with a backup.
+// A soak run saves blocks twice as often as baton-backup.timer, and states ten times as often, so that more faults
+// coincide with a backup.
 const (
 	backupEvery   = 30 * time.Second
 	stateInterval = 24 * time.Second
@@ -38,7 +39,8 @@ func (b *backups) runTimers(ctx context.Context) {
 			for launch.Sleep(ctx, pause) == nil {
 				pause = backupEvery
 				b.runs.Add(1)
-				if n.Admin(ctx, "backup", "--scheduled", "--interval", stateInterval.String()) != nil {
+				if n.Admin(ctx, "backup", "--scheduled", "--interval", stateInterval.String(),
+					"--block-interval", backupEvery.String()) != nil {
 					b.failed.Add(1) // expected during faults
 				}
 			}

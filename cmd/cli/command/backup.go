@@ -97,9 +97,10 @@ func newBackupCmd(p *Program) *cobra.Command {
 			"The store keeps the 12 states with the greatest heights, plus one per hour for the last 24 hours\n" +
 			"and one per day for the last backup.keep days. Blocks are never deleted, and neither is anything\n" +
 			"saved before a recovery.\n\n" +
-			"baton-backup.timer runs `backup --scheduled` on every node every five minutes. Each node then\n" +
-			"saves any missing blocks, but saves a state only if it has caught up and the store has no recent\n" +
-			"state. Large states are saved less often, so that backups use at most a tenth of a CPU core.",
+			"baton-backup.timer runs `backup --scheduled` on every node every minute. One node then saves the\n" +
+			"new blocks, even while it exports a state. A state is saved about every five minutes, and after a\n" +
+			"processor key rotation, an upgrade or a restart. Large states are saved less often, so that backups\n" +
+			"use at most a tenth of a CPU core. A run fails if it makes no progress for 30 minutes.",
 		Example: "  baton backup",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := node.prepare(&job); err != nil {
@@ -117,8 +118,11 @@ func newBackupCmd(p *Program) *cobra.Command {
 	}
 	node.add(cmd, p)
 	cmd.Flags().BoolVar(&job.Scheduled, "scheduled", false,
-		"save a state only if one is due and this node is caught up")
-	cmd.Flags().DurationVar(&job.Interval, "interval", backup.Interval, "interval of the backup timer, for tests")
+		"save only what is due, and a state only if this node is caught up")
+	cmd.Flags().DurationVar(&job.Interval, "interval", backup.Interval, "time between states, for tests")
+	cmd.Flags().DurationVar(&job.BlockInterval, "block-interval", backup.BlockInterval,
+		"interval of the backup timer, for tests")
+	cobra.CheckErr(cmd.Flags().MarkHidden("block-interval"))
 	cobra.CheckErr(cmd.Flags().MarkHidden("interval"))
 	cmd.Flags().BoolVar(&job.Recheck, "recheck", false,
 		"check that backup.to contains every block, and save any that are missing")

@@ -268,6 +268,30 @@ func (s *site) awaitScheduledState(i int) (res backup.Result) {
 	return res
 }
 
+func TestStateIsSavedAfterAChange(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 1)
+	s.start()
+	s.pay()
+	s.awaitScheduledState(0)
+	for name, change := range map[string]func(){
+		"rotation": func() { until(t, s.on(0, "key rotate-processor"), "exit 0") },
+		"restart": func() {
+			s.stop()
+			s.start()
+		},
+	} {
+		change()
+		s.awaitScheduledState(0)
+		s.pay()
+		if res := s.backUp(0, "--scheduled"); res.State != "" {
+			t.Errorf("a second state was saved after the %s", name)
+		}
+	}
+}
+
 func TestBackupsGoOnAfterTrouble(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
@@ -313,8 +337,14 @@ func TestBackupsGoOnAfterTrouble(t *testing.T) {
 	s.backUp(0)
 	until(t, s.on(0, "status"), "OK: ")
 
-	// The store does not allow files to be deleted.
+	// Blocks are saved, but no export has completed for two days.
 	record.Newest.Time = time.Now().UnixMilli()
+	record.StateTime = time.Now().Add(-48 * time.Hour).UnixMilli()
+	s.must(admin.Call(t.Context(), "node1", s.file(0, "data"), http.MethodPost, "/backup", record, &struct{}{}))
+	until(t, s.on(0, "status"), "WARNING", "the latest saved state is")
+
+	// The store does not allow files to be deleted.
+	record.StateTime = time.Now().Add(-2 * time.Hour).UnixMilli()
 	record.Warning = "old states cannot be deleted: access denied"
 	s.must(admin.Call(t.Context(), "node1", s.file(0, "data"), http.MethodPost, "/backup", record, &struct{}{}))
 	until(t, s.on(0, "status"), "WARNING", record.Warning, "versioning")
@@ -336,6 +366,7 @@ func TestBackupWithoutTheLeadersVolume(t *testing.T) {
 	s.start()
 	s.pay()
 	until(t, s.on(0, "leader transfer --to node1"), "exit 0")
+	until(t, s.on(2, "status"), "3 of 3 voters") // a node that starts later would save another state
 	clitest.MustHave(t, s.fails(s.on(0, "backup --scheduled")...), "mount the volume")
 	s.awaitScheduledState(1)
 
@@ -343,7 +374,7 @@ func TestBackupWithoutTheLeadersVolume(t *testing.T) {
 	s.pay()
 	var res backup.Result
 	eventually(t, "node3 saves block 2", func() bool {
-		res = s.backUp(2, "--scheduled", "--interval", "1h")
+		res = s.backUp(2, "--scheduled", "--interval", "1h", "--block-interval", "0")
 		return res.Blocks > 0
 	})
 	if states := s.files(res.Prefix + "/states"); len(states) != 1 {

@@ -67,6 +67,22 @@ func TestRanges(t *testing.T) {
 		if got, found := set.highestGap(in); found != (want.To >= in.From) || found && got != want {
 			t.Fatalf("%v lacks %v of %v, not %v (%t)", set, want, in, got, found)
 		}
+		for want.From = in.From; want.From <= in.To && has[want.From]; {
+			want.From++
+		}
+		for want.To = want.From; want.To < in.To && !has[want.To+1]; {
+			want.To++
+		}
+		if got, found := set.lowestGap(in); found != (want.From <= in.To) || found && got != want {
+			t.Fatalf("the lowest gap of %v in %v is %v, not %v (%t)", set, in, want, got, found)
+		}
+		last := in.To
+		for has[last+1] {
+			last++
+		}
+		if got := set.lastAfter(in.To); got != last {
+			t.Fatalf("%v continues from %d to %d, not to %d", set, in.To, last, got)
+		}
 		var from block.Height
 		for h := in.To; has[h]; h-- {
 			from = h
@@ -231,7 +247,7 @@ func scheduled(t *testing.T, store *namesOnly, blocks api.HeightRange) (*Job, *b
 	prefix := prefixOf(n.status.Cluster, identity.Recipient().String())
 	store.add(newStateFile(prefix, blocks.To, time.Now(), "node1").name)
 	job := &Job{Node: n, Store: store, Recipient: identity.Recipient(), KeepDays: 30, Scheduled: true}
-	job.Interval = Interval
+	job.Interval, job.BlockInterval = Interval, BlockInterval
 	return job, n, prefix
 }
 
@@ -292,16 +308,15 @@ func TestUnconfirmedBlocksAreNotSaved(t *testing.T) {
 }
 
 func TestWhenAStateIsDue(t *testing.T) {
-	const shortestTimerPeriod = 4*time.Minute + 30*time.Second
 	for name, c := range map[string]struct {
 		age                   time.Duration // of the state that another node saved
 		notReady, manual, due bool
 	}{
-		"recent state":           {age: time.Minute},
-		"clock slightly ahead":   {age: -clockTolerance / 2},
-		"one timer period later": {age: shortestTimerPeriod, due: true},
-		"node is not ready":      {age: time.Hour, notReady: true},
-		"manual run":             {age: time.Minute, manual: true, due: true},
+		"recent state":         {age: time.Minute},
+		"clock slightly ahead": {age: -clockTolerance / 2},
+		"one interval later":   {age: Interval, due: true},
+		"node is not ready":    {age: time.Hour, notReady: true},
+		"manual run":           {age: time.Minute, manual: true, due: true},
 	} {
 		store := newNamesOnly()
 		job, n, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 9})

@@ -15,6 +15,8 @@
 //	PREFIX/states/HEIGHT-TIME-NODE         a state file: a snapshot of the state at one height
 //	PREFIX/blocks/GROUP/FROM-TO-TIME-NODE  a segment: blocks with their events, from one group of 10,000 heights
 //
+// TIME is when a state was requested, or the time of a segment's highest block.
+//
 // A prefix has the form FORMED-CLUSTER-KEY: the term in which a recovery formed the cluster, the first bytes of the
 // cluster ID, and the first bytes of a hash of the recipient (the public backup key). A prefix therefore never mixes
 // forks, and a single key decrypts all of its files. Nodes do not hold that key, so they rely on file names alone to

@@ -112,6 +112,17 @@ type segment struct {
 	api.HeightRange
 }
 
+// origin returns the time of the segment's highest block and the node that saved it, according to the segment's name.
+// The time is zero if the name contains none.
+func (s segment) origin() (blockTime time.Time, node string) {
+	fields := strings.SplitN(path.Base(s.name), "-", 4)
+	if len(fields) < 4 {
+		return time.Time{}, ""
+	}
+	blockTime, _ = time.Parse(nameTime, fields[2]) // zero on error
+	return blockTime, fields[3]
+}
+
 // groupOf returns the first height of the group that contains h.
 func groupOf(h block.Height) block.Height { return h - h%groupSize }
 
@@ -173,6 +184,28 @@ func (set ranges) without(cut api.HeightRange) (rest ranges) {
 		}
 	}
 	return rest
+}
+
+// lowestGap is like highestGap, but returns the lowest missing subrange.
+func (set ranges) lowestGap(in api.HeightRange) (api.HeightRange, bool) {
+	for _, r := range set {
+		if r.From > in.From {
+			in.To = min(in.To, r.From-1)
+			break
+		}
+		in.From = max(in.From, r.To+1)
+	}
+	return in, in.From <= in.To
+}
+
+// lastAfter returns the end of the contiguous range that contains h+1, or h if that height is not in the set.
+func (set ranges) lastAfter(h block.Height) block.Height {
+	for _, r := range set {
+		if r.From <= h+1 && h < r.To {
+			return r.To
+		}
+	}
+	return h
 }
 
 // highestGap returns the highest subrange of in that is missing from the set. It returns false if the set covers all

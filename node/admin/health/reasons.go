@@ -258,8 +258,8 @@ var kinds = []kind{
 	{
 		reason: api.ReasonBackup,
 		cause: "The last run of `baton backup` on that node failed or could not delete old states, or the latest " +
-			"backup that the node has seen is an hour old. The node does not prune blocks that have not been " +
-			"backed up.",
+			"backup that the node has seen is an hour old, or its state is a day old. The node does not prune " +
+			"blocks that have not been backed up.",
 		advice: "Run `baton backup` on that machine, and fix the error that it reports. Check `systemctl status " +
 			"baton-backup.timer` on all nodes.",
 	},

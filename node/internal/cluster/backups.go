@@ -15,8 +15,15 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// backupOld is how old the latest backup may be before the node warns about it.
-const backupOld = time.Hour
+const (
+	// backupOld is how old the latest backup may be before the node warns about it.
+	backupOld = time.Hour
+	// stateOld is how old the latest saved state may be. An old state loses no transactions, but it slows a restore
+	// down, and suggests that the exports are being killed. For a very large state, the limit is stateOldCosts times
+	// the duration of an export instead, which is twice the usual interval between states.
+	stateOld      = 24 * time.Hour
+	stateOldCosts = 10
+)
 
 // BackupsConfig contains the settings and dependencies of [Backups].
 type BackupsConfig struct {
@@ -36,6 +43,7 @@ type Backups struct {
 	expected atomic.Pointer[time.Time] // when this process started to expect backups, or nil
 	record   atomic.Pointer[api.BackupRecord]
 	writing  sync.Mutex
+	export   atomic.Pointer[block.Height] // where the latest state export started, or nil once it has ended
 }
 
 // NewBackups loads the stored backup record. A corrupt record is ignored, because the next `baton backup` rebuilds it
@@ -94,6 +102,21 @@ func (b *Backups) Newest() api.Backup {
 	return b.Record().Newest
 }
 
+// TrackExport records that the node is exporting a state at height h or above, until done is called.
+func (b *Backups) TrackExport(h block.Height) (done func()) {
+	b.export.Store(&h)
+	return func() { b.export.CompareAndSwap(&h, nil) }
+}
+
+// Exporting returns the value of [api.NodeReport.Exporting]. The other members wait for a reported export instead of
+// starting their own, so a node whose backups fail does not report its retries.
+func (b *Backups) Exporting() block.Height {
+	if h := b.export.Load(); h != nil && b.Record().Error == "" {
+		return *h
+	}
+	return 0
+}
+
 // Awaited implements execution.Backups. It returns the lowest block that must be kept until it has been backed up.
 // When disk space is low, no blocks are kept beyond the retention period, because a gap in the backups is better than
 // a stalled chain.
@@ -138,6 +161,7 @@ func (b *Backups) Problems(now time.Time) []api.Problem {
 		return nil
 	}
 	var p api.Problem
+	stateAge, cost := now.Sub(time.UnixMilli(r.StateTime)), time.Duration(r.StateCostMs)*time.Millisecond
 	switch age := now.Sub(time.UnixMilli(r.Newest.Time)); {
 	case r.Error != "":
 		p = health.NewProblem(api.ReasonBackup, "the last backup failed: %s", r.Error)
@@ -145,6 +169,9 @@ func (b *Backups) Problems(now time.Time) []api.Problem {
 		p = health.NewProblem(api.ReasonBackup, "the latest backup that it knows of is %s old", health.Length(age))
 	case r.State == "" && now.Sub(*since) > backupOld:
 		p = health.NewProblem(api.ReasonBackup, "backup.to is set, but no backup has been recorded")
+	case r.StateTime != 0 && stateAge > max(stateOld, stateOldCosts*cost):
+		p = health.NewProblem(api.ReasonBackup, "blocks are backed up, but the latest saved state is %s old",
+			health.Length(stateAge))
 	case r.Warning != "":
 		p = health.NewProblem(api.ReasonBackup, "%s", r.Warning)
 		p.Next = "Allow the nodes to delete files in the backup store, and protect it with versioning or snapshots " +

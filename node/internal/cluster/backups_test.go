@@ -32,3 +32,17 @@ func TestBackupsAwaitDetachedBlocks(t *testing.T) {
 		}
 	}
 }
+
+// A node whose exports keep failing must not stop the other members from saving a state.
+func TestRetriedExportIsNotReported(t *testing.T) {
+	b := NewBackups(BackupsConfig{Disk: vfs.NewMem(), Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())})
+	defer b.TrackExport(7)()
+	for failure, want := range map[string]block.Height{"": 7, "no space": 0} {
+		if err := b.SetRecord(api.BackupRecord{Error: failure}); err != nil {
+			t.Fatal(err)
+		}
+		if got := b.Exporting(); got != want {
+			t.Errorf("after the failure %q: Exporting() = %d, want %d", failure, got, want)
+		}
+	}
+}
