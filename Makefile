@@ -100,7 +100,7 @@ bench: bench-build ## compare throughput and latency with hashicorp/raft and Com
 	bin/bench --baton bin/baton --chart bin/latency.svg $(BENCHFLAGS)
 
 DIST ?= dist
-deb: ## build a Debian package in dist/ (NAME=baton-validator, or NAME and MAIN=<main package> for your application)
+deb: ## build a Debian package in dist/ (MAIN=<main package> VERSION=X.Y.Z for your application, or NAME=baton-validator)
 	@GO="$(GO)" scripts/deb/build.sh '$(DIST)'
 
 release: ## build archives and packages of baton and baton-validator for amd64 and arm64 in dist/

@@ -94,7 +94,7 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 			mode = old.Mode().Perm()
 		}
 		if cfg.secret() {
-			res.Needs = []string{accessHint(p.Name)}
+			res.Needs = []string{accessHint}
 		}
 		err = errors.Join(err, replaceFile(path, cfg.Encode(), mode))
 	}

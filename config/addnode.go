@@ -246,7 +246,7 @@ func (c *Config) needs() (needs []string) {
 		}
 	}
 	if c.secret() {
-		needs = append(needs, accessHint(c.program))
+		needs = append(needs, accessHint)
 	}
 	return needs
 }

@@ -168,7 +168,7 @@ func (p Program) Restore(b *Bundle, like *Config, hosts []string, out string) (*
 	}
 	res := &Restored{Peers: c.Peer.Peers, Notes: append([]string{}, b.Notes...)}
 	if c.secret() {
-		res.Notes = append(res.Notes, "each machine needs "+accessHint(p.Name))
+		res.Notes = append(res.Notes, "each machine needs "+accessHint)
 	}
 	for _, m := range machines {
 		_, notes, err := t.writeNode(filepath.Join(out, m.id), m)

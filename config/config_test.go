@@ -435,7 +435,7 @@ func TestEnvironmentNamesAreUnique(t *testing.T) {
 				walk(f.Type, key)
 				continue
 			}
-			name := baton.EnvName(key)
+			name := EnvName(key)
 			if other, taken := seen[name]; taken {
 				t.Errorf("%s is the variable of %s and of %s", name, other, key)
 			}

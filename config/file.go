@@ -54,12 +54,9 @@ func (c *Config) fileMode() os.FileMode {
 	return 0o644
 }
 
-// accessHint tells the operator how to give the program's systemd service access to a config that is not
-// world-readable.
-func accessHint(program string) string {
-	return "read access for the service to config.json, which may contain a secret: chgrp " + program +
-		" and chmod 640 it"
-}
+// accessHint tells the operator how to give the systemd service access to a config that is not world-readable.
+const accessHint = "read access for the service to config.json, which may contain a secret: chgrp baton and " +
+	"chmod 640 it"
 
 // encodeSection encodes section as a JSON object, keeping only the keys that are listed in always or that differ from
 // their defaults.

@@ -38,8 +38,8 @@ type InitOptions struct {
 	// NAT, use HOST=LOCAL: the other nodes connect to HOST, and the node listens on LOCAL.
 	Hosts []string
 	// Systemd lays out the directories for the packaged systemd unit. Each nodeI directory is meant to be copied to
-	// [Program.ConfigDir] on its host. It contains its own genesis.json, and the node stores all data under
-	// [Program.StateDir]. The unit runs one node per machine, so Systemd requires Hosts and cannot be combined with
+	// [ServiceDir] on its host. It contains its own genesis.json, and the node stores all data under
+	// /var/lib/baton. The unit runs one node per machine, so Systemd requires Hosts and cannot be combined with
 	// Replicas or Indexers, which Init puts on loopback.
 	Systemd bool
 	// BasePort is the first port. The default is 7000.

@@ -210,7 +210,7 @@ func (l *layout) template() (_ *template, err error) {
 	}
 	files := map[string][]byte{processorKeyFile: EncodeKey(l.processor)}
 	if l.Systemd {
-		cfg.MetaDir = l.program.StateDir()
+		cfg.MetaDir = serviceStateDir
 		cfg.DataDir = filepath.Join(cfg.MetaDir, defaultDataDir)
 		files[genesisName], err = os.ReadFile(filepath.Join(l.Out, genesisName))
 	}

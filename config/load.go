@@ -28,8 +28,8 @@ import (
 
 // Program describes a binary that runs nodes, such as baton itself or an application built on it.
 type Program struct {
-	// Name is the name of the binary, such as "baton". It determines the names of a node's environment variables and
-	// directories.
+	// Name is the name of the binary, such as "baton". It appears in messages and help texts. The service, its user,
+	// its directories and the environment variables are called baton for every program.
 	Name string
 	// Modules are the modules built into the binary. Each parses its own section of the genesis file, and a file that
 	// contains a section for any other module is rejected.
@@ -39,8 +39,7 @@ type Program struct {
 // String returns the name.
 func (p Program) String() string { return p.Name }
 
-// programName matches names that are valid as a user name, as a systemd unit name and, in upper case, as the prefix of
-// an environment variable.
+// programName matches names that are valid as a command and as the start of a chain ID.
 var programName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,30}$`)
 
 // Validate returns an error if p.Name is not a valid program name.
@@ -53,18 +52,7 @@ func (p Program) Validate() error {
 }
 
 // EnvName returns the environment variable that overrides a key. key is a full key such as "api.listen".
-func (p Program) EnvName(key string) string {
-	return strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(p.Name + "." + key))
-}
-
-// ConfigDir returns the config directory of the packaged service: /etc/NAME.
-func (p Program) ConfigDir() string { return filepath.Join("/etc", p.Name) }
-
-// ConfigFile returns the config file of the packaged service: /etc/NAME/config.json.
-func (p Program) ConfigFile() string { return filepath.Join(p.ConfigDir(), "config.json") }
-
-// StateDir returns the StateDirectory of the packaged service: /var/lib/NAME.
-func (p Program) StateDir() string { return filepath.Join("/var/lib", p.Name) }
+func EnvName(key string) string { return "BATON_" + strings.ToUpper(strings.ReplaceAll(key, ".", "_")) }
 
 // maxConfigBytes bounds the size of config.json.
 const maxConfigBytes = 1 << 20
@@ -115,7 +103,7 @@ func (p Program) read(path string) (*Config, error) {
 	}
 	cfg.dir = filepath.Dir(abs)
 	cfg.program = p.Name
-	cfg.service = p.serviceOf(abs)
+	cfg.service = serviceOf(abs)
 	if info, err := os.Stat(path); err == nil {
 		cfg.private = info.Mode()&0o004 == 0
 	}
@@ -175,13 +163,13 @@ func (p Program) override(cfg *Config, getenv func(string) string) error {
 	var problems []error
 	fields := cfg.fields()
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
-		if text := getenv(p.EnvName(key)); text != "" && fields[key].Kind() != reflect.Struct {
+		if text := getenv(EnvName(key)); text != "" && fields[key].Kind() != reflect.Struct {
 			if err := setValue(fields[key], text); err != nil {
-				problems = append(problems, fmt.Errorf("environment variable %s (%s): %w", p.EnvName(key), key, err))
+				problems = append(problems, fmt.Errorf("environment variable %s (%s): %w", EnvName(key), key, err))
 			}
 		}
 	}
-	if name := p.EnvName(unsafeRetention); getenv(name) != "" {
+	if name := EnvName(unsafeRetention); getenv(name) != "" {
 		period, err := time.ParseDuration(getenv(name))
 		if err != nil {
 			problems = append(problems, fmt.Errorf("environment variable %s: %w", name, err))
@@ -197,7 +185,7 @@ func (p Program) override(cfg *Config, getenv func(string) string) error {
 func (p Program) checkVariables(c *Config) error {
 	var problems []error
 	for _, v := range p.Variables(c) {
-		guarded := strings.HasPrefix(v.Name, p.EnvName("api.")) || strings.HasPrefix(v.Name, p.EnvName("keys."))
+		guarded := strings.HasPrefix(v.Name, EnvName("api.")) || strings.HasPrefix(v.Name, EnvName("keys."))
 		if guarded && v.Key == "" {
 			problems = append(problems, fmt.Errorf("%s matches no config key: rename or unset it", v.origin()))
 		}
@@ -205,7 +193,7 @@ func (p Program) checkVariables(c *Config) error {
 	return errors.Join(problems...)
 }
 
-// Variable is an environment variable that starts with the program's prefix, such as BATON_.
+// Variable is an environment variable that starts with BATON_.
 type Variable struct {
 	Name string `json:"name"`
 	// Key is the config key that the variable overrides, or "" if it matches no key.
@@ -230,12 +218,12 @@ func (v Variable) origin() string {
 	return "the environment variable " + v.Name
 }
 
-// Variables returns the environment variables with the program's prefix, sorted by name. It includes both the
+// Variables returns the environment variables with the prefix BATON_, sorted by name. It includes both the
 // variables that [Program.Load] applied to c and the variables that it ignored because they match no key.
 func (p Program) Variables(c *Config) []Variable {
-	keys := map[string]string{p.EnvName(unsafeRetention): "retention.period"}
+	keys := map[string]string{EnvName(unsafeRetention): "retention.period"}
 	for key := range c.Values() {
-		keys[p.EnvName(key)] = key
+		keys[EnvName(key)] = key
 	}
 	units := map[string]string{}
 	for name := range c.service.env {
@@ -246,11 +234,11 @@ func (p Program) Variables(c *Config) []Variable {
 			units[name] = ""
 		}
 	}
-	delete(units, p.EnvName("token")) // not a config key: it is the default for --token
+	delete(units, EnvName("token")) // not a config key: it is the default for --token
 	delete(units, strings.TrimPrefix(string(c.Keys.Passphrase), envPrefixRef))
 	found := []Variable{}
 	for _, name := range slices.Sorted(maps.Keys(units)) {
-		if strings.HasPrefix(name, p.EnvName("")) && c.service.getenv(name) != "" {
+		if strings.HasPrefix(name, EnvName("")) && c.service.getenv(name) != "" {
 			found = append(found, Variable{Name: name, Key: keys[name], Unit: units[name]})
 		}
 	}

@@ -87,11 +87,10 @@ func (c *Config) readOptionalFiles(readSecret func(path string) ([]byte, error))
 // dropMachineSettings resets the settings that are specific to this node's machine, so that c can serve as a template
 // for other machines. It returns a note for each setting that the operator may need to configure again.
 func (c *Config) dropMachineSettings() (notes []string) {
-	program := Program{Name: c.program}
 	dataDir, metaDir := defaultDataDir, ""
-	inStateDir := func(dir string) bool { return strings.HasPrefix(dir+"/", program.StateDir()+"/") }
-	if c.dir == program.ConfigDir() || inStateDir(c.MetaDir) || inStateDir(c.DataDir) {
-		metaDir = program.StateDir() // the only directory that the packaged unit can write to
+	inStateDir := func(dir string) bool { return strings.HasPrefix(dir+"/", serviceStateDir+"/") }
+	if c.dir == ServiceDir || inStateDir(c.MetaDir) || inStateDir(c.DataDir) {
+		metaDir = serviceStateDir // the only directory that the packaged unit can write to
 		dataDir = filepath.Join(metaDir, defaultDataDir)
 	}
 	if filepath.Clean(c.DataDir) != dataDir {

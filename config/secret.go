@@ -73,8 +73,8 @@ func (c *Config) passphrase() (string, error) {
 		return "", fmt.Errorf("passphrase from %q: want file:PATH, env:NAME or credential:NAME", string(p))
 	}
 	service := c.service
-	if program := (Program{Name: c.program}); service.Unit == "" && c.program != "" {
-		service = program.serviceOf(program.ConfigFile()) // c may be a new node's config, written here
+	if service.Unit == "" && c.program != "" {
+		service = serviceOf(ServiceConfig) // c may be a new node's config, written here
 	}
 	var data []byte
 	var err error
@@ -84,7 +84,7 @@ func (c *Config) passphrase() (string, error) {
 	case credentialPrefixRef:
 		if data, err = service.credential(name); err != nil && c.program != "" {
 			err = fmt.Errorf("%w; set %s=file:PATH to read the passphrase from a file for this command", err,
-				Program{Name: c.program}.EnvName("keys.passphrase"))
+				EnvName("keys.passphrase"))
 		}
 	default:
 		data, err = c.readSecret(c.Resolve(name))
@@ -116,7 +116,7 @@ func (p Program) secrets(path string) *secrets {
 			c = node
 		}
 	}
-	if from := os.Getenv(p.EnvName("keys.passphrase")); from != "" {
+	if from := os.Getenv(EnvName("keys.passphrase")); from != "" {
 		c.Keys.Passphrase = Passphrase(from)
 		c.dir = ""
 	}

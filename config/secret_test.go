@@ -73,7 +73,7 @@ func TestEncryptedKeys(t *testing.T) {
 		"file:":             "keys.passphrase is",
 		"credential:absent": "no such file",
 	} {
-		t.Setenv(baton.EnvName("keys.passphrase"), from)
+		t.Setenv(EnvName("keys.passphrase"), from)
 		n, err := baton.Open(config)
 		switch {
 		case want != "":

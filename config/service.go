@@ -18,6 +18,16 @@ import (
 	"github.com/coreos/go-systemd/v22/unit"
 )
 
+// The paths of the packaged service.
+const (
+	// ServiceDir contains the node's config and keys.
+	ServiceDir = "/etc/baton"
+	// ServiceConfig is the node's config file.
+	ServiceConfig = ServiceDir + "/config.json"
+
+	serviceStateDir = "/var/lib/baton"
+)
+
 // Service describes the systemd unit, including its drop-ins, that runs a node with a given config file. CLI commands
 // use the unit's environment and credentials so that they see the same config and keys as the running node. The zero
 // value means that there is no unit.
@@ -30,13 +40,13 @@ type Service struct {
 }
 
 // serviceOf returns the packaged unit that runs the config file at the absolute path, or the zero Service if the file
-// is not in [Program.ConfigDir].
-func (p Program) serviceOf(path string) Service {
-	if filepath.Dir(path) != p.ConfigDir() {
+// is not in [ServiceDir].
+func serviceOf(path string) Service {
+	if filepath.Dir(path) != ServiceDir {
 		return Service{}
 	}
 	dirs := []string{"/lib/systemd/system", "/usr/lib/systemd/system", "/run/systemd/system", "/etc/systemd/system"}
-	return readService(dirs, p.Name+".service")
+	return readService(dirs, "baton.service")
 }
 
 // readService reads a unit and its drop-ins from dirs. A file in a later directory overrides a file with the same name

@@ -3,8 +3,8 @@
 //
 //	func main() { cli.Main("shop", shop.New()) }
 //
-// The binary then calls itself shop in all help texts and errors, its environment variables start with SHOP_, and its
-// service uses /etc/shop and /var/lib/shop. shop.New() returns a [chain.App]. If the application has a Messages
+// The binary then calls itself shop in all help texts and errors. Its service, directories and environment variables
+// are called baton, as in the guides. shop.New() returns a [chain.App]. If the application has a Messages
 // method, which [chain.Handlers] provides, each message type gets a tx subcommand. To add other commands, implement
 // [Commander].
 //

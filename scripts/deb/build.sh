@@ -2,37 +2,40 @@
 # Builds a Debian package for GOARCH in the directory $1, and prints the path of each file that it writes. It reads
 # these environment variables:
 #
-#	NAME               baton (the default), baton-validator, or the name that the binary in MAIN passes to cli.Main
+#	NAME               baton-validator to package the validator; a node's package gets the name passed to cli.Main
 #	MAIN               directory of the main package; README.md, LICENSE and CHANGELOG.md are taken from its module
 #	MAINTAINER         Maintainer field of a custom binary's package (default: the git user)
 #	HOMEPAGE, LICENSE  the corresponding fields of a custom binary's package
 #	ARCHIVE=1          also write a tarball of the same files, and a list of dependencies and their licences
-#	VERSION            package version (default: from `git describe`)
-#	SOURCE_DATE_EPOCH  value of every timestamp in the package (default: the time of the last commit)
+#	VERSION            package version (default: from `git describe`; required outside a git repository)
+#	SOURCE_DATE_EPOCH  value of every timestamp in the package (default: the time of the last commit, or now)
 set -euo pipefail
 out=$(mkdir -p "$1" && cd "$1" && pwd)
 repo=$(cd "$(dirname "$0")/../.." && pwd)
-name=${NAME:-baton}
-if [ "$name" = baton-validator ]; then
-	kind=validator main=$repo/cmd/validator symbol=main.version
+if [ "${NAME:-}" = baton-validator ]; then
+	kind=validator binary=baton-validator main=$repo/cmd/validator symbol=main.version
 else
-	kind=node symbol=github.com/baton-ha/baton/cmd/cli/command.version
+	kind=node binary=baton symbol=github.com/baton-ha/baton/cmd/cli/command.version
 	main=$(cd "${MAIN:-$repo/cmd/baton}" && pwd)
 fi
 cd "$repo"
-if [[ $name == baton || $name == baton-validator ]]; then
+if [[ $main == "$repo/cmd/baton" || $kind == validator ]]; then
 	MAINTAINER="The baton authors <baton-ha@users.noreply.github.com>"
 	HOMEPAGE=https://github.com/baton-ha/baton LICENSE=Apache-2.0
 fi
-maintainer=${MAINTAINER:-$(git -C "$main" config user.name) <$(git -C "$main" config user.email)>}
+user=$(git -C "$main" config user.name || id -un)
+maintainer=${MAINTAINER:-$user <$(git -C "$main" config user.email || echo "$(id -un)@localhost")>}
 maintainer=$(printf %s "$maintainer" | sed 's/[&|\]/\\&/g') # escaped for sed below
 go=${GO:-go}
 arch=$("$go" env GOARCH)
 unset GOOS GOARCH GOFLAGS # the tools run on this machine
 export LC_ALL=C TZ=UTC
-SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$main" log -1 --no-show-signature --format=%ct)}
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$main" log -1 --no-show-signature --format=%ct 2>/dev/null || date +%s)}
 export SOURCE_DATE_EPOCH
-version=${VERSION:-$(git -C "$main" describe --tags --always --dirty --abbrev=12)}
+version=${VERSION:-$(git -C "$main" describe --tags --always --dirty --abbrev=12 2>/dev/null)} || {
+	echo "$main has no git commit to take the version from: set VERSION, for example VERSION=1.0.0" >&2
+	exit 1
+}
 case $version in
 v[0-9]* | [0-9]*.*) deb_version=${version#v} ;;
 *) deb_version=0~$(date -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).$version ;;
@@ -42,7 +45,7 @@ deb_version=${deb_version//-/+}
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 usr=$stage/usr
-doc=share/doc/$name
+doc=share/doc/$binary
 sources=https://github.com/baton-ha/baton/blob/main # for links to files that are not in the package
 umask 022
 
@@ -57,14 +60,9 @@ build() { # build ARCH FILE
 put() { # put MODE FROM TO
 	install -D -m "$1" "$2" "$usr/$3"
 }
-put_renamed() { # like put, but replaces "baton" in the file with $name
-	sed -e "s/\bbaton\b/$name/g; s/\bBATON_/$(tr a-z- A-Z_ <<<"$name")_/g" \
-		-e "s/\b$name-\(chaos\|validator\)\b/baton-\1/g" \
-		-e "s|github.com/$name-ha/$name/|github.com/baton-ha/baton/|g" "$2" >"$stage/text"
-	put "$1" "$stage/text" "$3"
-}
 
 stage_validator() {
+	name=$binary
 	put 755 scripts/deb/validator.prerm ../prerm
 	put 644 "$main/$name.service" "lib/systemd/system/$name.service"
 	install -D -m 644 -t "$usr/share/$name/monitoring" scripts/monitoring/validator-*
@@ -74,26 +72,25 @@ stage_validator() {
 }
 
 stage_node() {
-	for unit in .service -backup.service -backup.timer; do
-		put_renamed 644 scripts/systemd/baton$unit "lib/systemd/system/$name$unit"
-	done
-	put_renamed 644 scripts/systemd/baton.sysusers "lib/sysusers.d/$name.conf"
-	put_renamed 644 scripts/systemd/baton.tmpfiles "lib/tmpfiles.d/$name.conf"
-	for script in postinst prerm postrm; do
-		put_renamed 755 scripts/deb/$script "../$script"
-	done
-	# Metric names are not renamed, because every binary exports the same names.
-	for file in alerts.yml bridge-alerts.yml grafana.json; do
-		put_renamed 644 "scripts/monitoring/$file" "share/$name/monitoring/$file"
-	done
+	program=$usr/bin/baton
+	host=$("$go" env GOHOSTARCH)
+	if [ "$arch" != "$host" ]; then
+		program=$stage/program
+		build "$host" "$program"
+	fi
+	name=$("$program" version | awk 'NR == 1 {print $1}')
+
+	install -D -m 644 -t "$usr/lib/systemd/system" scripts/systemd/*.{service,timer}
+	put 644 scripts/systemd/baton.sysusers lib/sysusers.d/baton.conf
+	put 644 scripts/systemd/baton.tmpfiles lib/tmpfiles.d/baton.conf
+	install -m 755 -t "$stage" scripts/deb/{postinst,prerm,postrm}
+	install -D -m 644 -t "$usr/share/baton/monitoring" scripts/monitoring/{alerts.yml,bridge-alerts.yml,grafana.json}
 	while read -r file; do
-		put 644 "scripts/$file" "share/$name/$file"
-	done < <(cd scripts && find ansible -name '*.yml' -o -name '*.py')
-	sed -i "s/^baton_program: .*/baton_program: $name/" "$usr/share/$name/ansible/roles/baton/defaults/main.yml"
-	for file in node/docs/*.md; do # their index, README.md, is overwritten by the module's README below
-		put_renamed 644 "$file" "$doc/${file##*/}"
-	done
-	put 644 node/docs/latency.svg "$doc/latency.svg"
+		put 644 "scripts/$file" "share/baton/$file"
+	done < <(cd scripts && find ansible -name '*.yml' -o -name '*.py' -o -name README.md)
+	# The guides' index, README.md, is overwritten by the module's README below.
+	install -D -m 644 -t "$usr/$doc" node/docs/*.md node/docs/latency.svg
+	sed -i 's|](\.\./\.\./node/docs/|](../../doc/baton/|g' "$usr/share/baton/ansible/README.md"
 	sed -i "s|](\.\./\.\./|]($sources/|g; s|](\.\./|]($sources/node/|g" "$usr/$doc"/*.md
 	module=$(go_for "$arch" list -f '{{.Module.Dir}}' .)
 	for file in README.md:README.md LICENSE:copyright CHANGELOG.md:changelog; do
@@ -104,20 +101,21 @@ stage_node() {
 		put 644 node/docs/failover.png "$doc/failover.png"
 	fi
 
-	program=$usr/bin/$name
-	host=$("$go" env GOHOSTARCH)
-	if [ "$arch" != "$host" ]; then
-		program=$stage/program
-		build "$host" "$program"
-	fi
 	mkdir -p "$usr/share/man/man1" "$usr/share/man/man5"
 	"$program" docs man --out "$usr/share/man/man1"
 	{ # the config reference, with its title replaced by a manual page header
-		echo "# $name-config 5 \"$(date -d "@$SOURCE_DATE_EPOCH" '+%b %Y')\" \"$name $version\" $name"
-		printf '## Name\n\n%s-config - the keys of /etc/%s/config.json\n\n## Description\n' "$name" "$name"
+		echo "# baton-config 5 \"$(date -d "@$SOURCE_DATE_EPOCH" '+%b %Y')\" \"$name $version\" $name"
+		printf '## Name\n\nbaton-config - the keys of /etc/baton/config.json\n\n## Description\n'
 		sed '1,/^# /d' "$usr/$doc/CONFIG.md"
-	} | sed 's/^## .*/\U&/' | "$go" -C scripts/deb tool go-md2man >"$usr/share/man/man5/$name-config.5"
+	} | sed 's/^## .*/\U&/' | "$go" -C scripts/deb tool go-md2man >"$usr/share/man/man5/baton-config.5"
 	gzip -9n "$usr"/share/man/man?/*
+	if [ "$name" != baton ]; then
+		ln -s baton "$usr/bin/$name"
+		for page in "$usr/share/man/man1/$name"*; do # the units and the guides refer to baton(1)
+			page=${page##*/}
+			ln -s "$page" "$usr/share/man/man1/baton${page#"$name"}"
+		done
+	fi
 	for shell in bash zsh fish; do
 		"$program" completion $shell >"$stage/$shell"
 	done
@@ -126,7 +124,7 @@ stage_node() {
 	put 644 "$stage/fish" "share/fish/vendor_completions.d/$name.fish"
 }
 
-build "$arch" "$usr/bin/$name"
+build "$arch" "$usr/bin/$binary"
 stage_$kind
 go_for "$arch" list -deps -json=Dir,Root,Module . | "$go" -C scripts/deb tool licenses >"$usr/$doc/licenses.txt"
 [ ! -e "$usr/$doc/changelog" ] || gzip -9n "$usr/$doc/changelog"

@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -93,39 +94,45 @@ func checkPackage(t *testing.T, deb, name, arch string) {
 	}
 }
 
-// The package for a custom binary must use that binary's name instead of "baton" in its files.
+// An application's package differs from baton's only in its binary, its name and a link. In particular, the guides, the
+// playbooks and the alerts must agree on all names.
 func TestPackageOfAnotherProgram(t *testing.T) {
-	const backupStart = "ExecStart=/usr/bin/shop backup --scheduled --config /etc/shop/config.json"
 	requireTools(t, "dpkg-deb")
 	dir := t.TempDir()
 	output(t, "dpkg-deb", "--raw-extract",
-		build(t, "v1.0.0", "NAME=shop", "MAIN=../../cmd/example", "MAINTAINER=Ann & Bob <ann@example.com>"), dir)
-	for file, want := range map[string]string{
-		"usr/lib/systemd/system/shop.service":        "ExecStart=/usr/bin/shop run --config /etc/shop/config.json",
-		"usr/lib/sysusers.d/shop.conf":               "/var/lib/shop",
-		"usr/lib/tmpfiles.d/shop.conf":               "/etc/shop/keys",
-		"usr/share/bash-completion/completions/shop": "shop",
-		"usr/share/doc/shop/CONFIG.md":               "SHOP_API_LISTEN",
-		"DEBIAN/control":                             "Package: shop",
-		"DEBIAN/postinst":                            "/usr/lib/sysusers.d/shop.conf",
-		"usr/lib/systemd/system/shop-backup.service": backupStart,
-		"usr/lib/systemd/system/shop-backup.timer":   "Description=shop backup",
-		"DEBIAN/prerm":                               "systemctl stop shop.service",
-		"DEBIAN/postrm":                              "/var/lib/shop",
+		build(t, "v1.0.0", "MAIN=../../cmd/example", "MAINTAINER=Ann & Bob <ann@example.com>"), dir)
+	linkTarget := regexp.MustCompile(`\]\([^)]*\)`) // the package changes links to files that it does not contain
+	for file, source := range map[string]string{
+		"usr/lib/systemd/system/baton.service":                  "../systemd/baton.service",
+		"usr/lib/systemd/system/baton-backup.service":           "../systemd/baton-backup.service",
+		"usr/lib/systemd/system/baton-backup.timer":             "../systemd/baton-backup.timer",
+		"usr/lib/sysusers.d/baton.conf":                         "../systemd/baton.sysusers",
+		"usr/lib/tmpfiles.d/baton.conf":                         "../systemd/baton.tmpfiles",
+		"usr/share/doc/baton/CONFIG.md":                         "../../node/docs/CONFIG.md",
+		"usr/share/doc/baton/OPERATING.md":                      "../../node/docs/OPERATING.md",
+		"usr/share/baton/monitoring/alerts.yml":                 "../monitoring/alerts.yml",
+		"usr/share/baton/ansible/site.yml":                      "../ansible/site.yml",
+		"usr/share/baton/ansible/roles/baton/defaults/main.yml": "../ansible/roles/baton/defaults/main.yml",
+		"DEBIAN/postinst":                                       "postinst",
+		"DEBIAN/prerm":                                          "prerm",
+		"DEBIAN/postrm":                                         "postrm",
 	} {
-		text := string(read(t, filepath.Join(dir, file)))
-		text = strings.ReplaceAll(text, "alert Baton", "") // alerts and metrics keep their names
-		if !strings.Contains(text, want) || strings.Contains(strings.ToLower(text), "baton") {
-			t.Errorf("%s lacks %q, or has the name baton:\n%s", file, want, text)
+		got := linkTarget.ReplaceAll(read(t, filepath.Join(dir, file)), nil)
+		if !bytes.Equal(got, linkTarget.ReplaceAll(read(t, source), nil)) {
+			t.Errorf("%s differs from %s", file, source)
 		}
 	}
-	if got := output(t, filepath.Join(dir, "usr/bin/shop"), "version"); !strings.HasPrefix(got, "shop v1.0.0 ") {
+	if target, err := os.Readlink(filepath.Join(dir, "usr/bin/shop")); target != "baton" {
+		t.Errorf("shop links to %q: %v", target, err)
+	}
+	if got := output(t, filepath.Join(dir, "usr/bin/baton"), "version"); !strings.HasPrefix(got, "shop v1.0.0 ") {
 		t.Errorf("version: %s", got)
 	}
-	mustHave(t, string(read(t, filepath.Join(dir, "DEBIAN/control"))), "Maintainer: Ann & Bob <")
-	mustHave(t, string(read(t, filepath.Join(dir, "usr/share/shop/monitoring/alerts.yml"))),
-		"https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnoleader")
-	read(t, filepath.Join(dir, "usr/share/man/man1/shop-tx-offer.1.gz"))
-	mustHave(t, output(t, "gzip", "-dc", filepath.Join(dir, "usr/share/man/man5/shop-config.5.gz")),
-		".TH shop-config 5", "limits.free_bytes", "SHOP_API_LISTEN")
+	mustHave(t, string(read(t, filepath.Join(dir, "DEBIAN/control"))), "Package: shop\n", "Maintainer: Ann & Bob <",
+		"Provides: baton-node\n", "Conflicts: baton-node\n")
+	for _, file := range []string{"man/man1/shop-tx-offer.1.gz", "man/man1/baton.1.gz", "bash-completion/completions/shop"} {
+		read(t, filepath.Join(dir, "usr/share", file))
+	}
+	mustHave(t, output(t, "gzip", "-dc", filepath.Join(dir, "usr/share/man/man5/baton-config.5.gz")),
+		".TH baton-config 5", "limits.free_bytes", "BATON_API_LISTEN")
 }

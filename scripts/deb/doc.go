@@ -5,8 +5,9 @@
 // `make release` runs build.sh for both binaries on amd64 and arm64, and adds tarballs and checksums. The build is
 // reproducible, given the same commit and the same versions of Go, GNU tar and gzip.
 //
-// `make deb NAME=shop MAIN=DIR` packages a custom binary whose main package, in DIR, calls cli.Main("shop", ...). The
-// files, directories, user and units are then all named "shop" instead of "baton".
+// `make deb MAIN=DIR` packages an application whose main package, in DIR, calls cli.Main("shop", ...). The package is
+// called shop, and /usr/bin/shop is a link to /usr/bin/baton. The units, user, directories, alerts and guides are the
+// same for every application, so the packages of two applications conflict.
 //
 // The package owns no files in /etc/baton or /var/lib/baton, only empty directories; `baton init` creates the config
 // files. Upgrading, removing or purging the package never touches the config or the data. An upgrade does not restart

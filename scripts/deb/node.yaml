@@ -4,6 +4,11 @@ description: |-
   ${DEB_NAME} runs an application as a signed block chain on three or five machines.
   An elected leader produces the blocks, which are signed only after a majority
   has stored them. If the leader fails, another machine takes over.
+# dpkg must refuse to replace one application with another.
+provides:
+  - baton-node
+conflicts:
+  - baton-node
 depends:
   - passwd
 suggests:
@@ -16,9 +21,9 @@ contents:
   - src: ${DEB_STAGE}/usr
     dst: /usr
     type: tree
-  - dst: /etc/${DEB_NAME}
+  - dst: /etc/baton
     type: dir
     file_info: {mode: 0755}
-  - dst: /etc/${DEB_NAME}/keys
+  - dst: /etc/baton/keys
     type: dir
     file_info: {mode: 0700}

@@ -49,7 +49,7 @@ func TestTutorial(t *testing.T) {
 	// election timeout keeps an overloaded machine from changing leaders all the time.
 	const prepare = `go mod download
 export GOPROXY=off GOSUMDB=off GOWORK=off GOFLAGS="$(go env GOFLAGS) -vet=off"
-export TICKETS_TIMING_HEARTBEAT=100ms TICKETS_TIMING_ELECTION_TIMEOUT=2s
+export BATON_TIMING_HEARTBEAT=100ms BATON_TIMING_ELECTION_TIMEOUT=2s
 ln -s "$PWD" ~/baton
 cd ~
 exec 2>&1`

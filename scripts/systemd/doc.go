@@ -7,8 +7,6 @@
 //
 // baton-backup.timer starts baton-backup.service, which backs up that node.
 //
-// When scripts/deb packages a custom binary, it replaces "baton" in these files with the binary's name.
-//
 // The tests in this package check the units with systemd-analyze, and do not need a running systemd. The tests in
 // scripts/lab actually run the units.
 package systemd

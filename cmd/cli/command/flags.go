@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/operator"
+	"github.com/baton-ha/baton/config"
 )
 
 // hasDefault is the annotation that marks a --config flag as added by addConfig. An application's command may define
@@ -37,11 +38,11 @@ func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
 	if slices.ContainsFunc(selectors, flags.Changed) {
 		return nil
 	}
-	if _, err := os.Stat(p.ConfigFile()); errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(config.ServiceConfig); errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("%s does not exist: run this on a machine with the files of a node, or use --%s",
-			p.ConfigFile(), strings.Join(selectors, " or --"))
+			config.ServiceConfig, strings.Join(selectors, " or --"))
 	}
-	return flags.Set("config", p.ConfigFile())
+	return flags.Set("config", config.ServiceConfig)
 }
 
 // adminFlags are the flags of commands that operate on a local node, through package operator or the node's admin
@@ -62,10 +63,10 @@ func (f *adminFlags) add(cmd *cobra.Command, p *Program) {
 
 // addPassphrase adds the --passphrase-from flag. There is no flag for the passphrase itself, because other users could
 // read it in the process list.
-func addPassphrase(cmd *cobra.Command, p *Program, from *string) {
+func addPassphrase(cmd *cobra.Command, from *string) {
 	cmd.Flags().StringVar(from, "passphrase-from", "",
-		"source of the passphrase: file:PATH, env:NAME or credential:NAME (default: $"+p.EnvName("keys.passphrase")+
-			", or the source configured for the key's node)")
+		"source of the passphrase: file:PATH, env:NAME or credential:NAME (default: $BATON_KEYS_PASSPHRASE, "+
+			"or the source configured for the key's node)")
 }
 
 func addUser(cmd *cobra.Command, name *string) {

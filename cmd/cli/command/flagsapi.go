@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
@@ -86,12 +87,12 @@ type TokenFlag struct {
 func (f *TokenFlag) Add(cmd *cobra.Command, p *Program) {
 	f.program = p
 	cmd.Flags().StringVar(&f.text, "token", "",
-		"API token, or file:PATH to keep it out of the process list (default $"+p.EnvName("token")+")")
+		"API token, or file:PATH to keep it out of the process list (default $"+config.EnvName("token")+")")
 }
 
 // Secret returns the token from the flag or the environment, or "" if neither is set.
 func (f *TokenFlag) Secret() (string, error) {
-	text := cmp.Or(f.text, os.Getenv(f.program.EnvName("token")))
+	text := cmp.Or(f.text, os.Getenv(config.EnvName("token")))
 	if text == "" {
 		return "", nil
 	}

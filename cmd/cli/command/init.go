@@ -170,6 +170,6 @@ func startCommand(program config.Program, opts config.InitOptions, i int, path s
 		return fmt.Sprintf("%s run --config %s", program, shellquote.Word(path))
 	}
 	host, _, _ := strings.Cut(opts.Hosts[i], "=")
-	return fmt.Sprintf("scp -pr %s %s && ssh root@%s systemctl enable --now %s",
-		shellquote.Path(filepath.Dir(path)+"/."), shellquote.Remote(host, program.ConfigDir()+"/"), host, program)
+	return fmt.Sprintf("scp -pr %s %s && ssh root@%s systemctl enable --now baton",
+		shellquote.Path(filepath.Dir(path)+"/."), shellquote.Remote(host, config.ServiceDir+"/"), host)
 }

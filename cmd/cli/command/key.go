@@ -50,7 +50,7 @@ func newKeyNewCmd(p *Program) *cobra.Command {
 	cmd.Flags().StringVar(&out, "out", "", "file to write")
 	cmd.Flags().StringVar(&typ, "type", config.KeyType, "ed25519 or secp256k1")
 	cmd.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt the key with a passphrase")
-	addPassphrase(cmd, p, &from)
+	addPassphrase(cmd, &from)
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
 }
@@ -139,7 +139,7 @@ func newKeyEncryptCmd(p *Program) *cobra.Command {
 				"%s is encrypted; nodes read its passphrase from the source in keys.passphrase")
 		},
 	}
-	f.add(cmd, p)
+	f.add(cmd)
 	return cmd
 }
 
@@ -188,7 +188,7 @@ func newKeyDecryptCmd(p *Program) *cobra.Command {
 			return f.write(cmd, plain, "%s is no longer encrypted")
 		},
 	}
-	f.add(cmd, p)
+	f.add(cmd)
 	return cmd
 }
 
@@ -197,10 +197,10 @@ type secretFlags struct {
 	file, out, from string
 }
 
-func (f *secretFlags) add(cmd *cobra.Command, p *Program) {
+func (f *secretFlags) add(cmd *cobra.Command) {
 	flagset.AddKey(cmd, &f.file)
 	cmd.Flags().StringVar(&f.out, "out", "", "file to write, or - for stdout (default: replace the input file)")
-	addPassphrase(cmd, p, &f.from)
+	addPassphrase(cmd, &f.from)
 }
 
 // passphrase reads the passphrase from the source given in --passphrase-from. Without that flag, it uses the

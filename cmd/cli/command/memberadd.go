@@ -119,7 +119,7 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
 			continue
 		}
 		fmt.Fprintf(&text, "%s may join. %s, and start the node there\n", x.ID,
-			copyText(c.admin.program, &x.JoinResult))
+			copyText(&x.JoinResult))
 		notes = cmp.Or(notes, needsText(&x.JoinResult)+output.Lines("Note: ", x.Notes))
 	}
 	return output.Result(cmd, c.admin.asJSON, added, "%s%s", text.String(), notes)
@@ -139,9 +139,9 @@ func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []config.NewNode) e
 }
 
 // copyText tells the operator where to copy a new node's files.
-func copyText(p *Program, x *config.JoinResult) string {
+func copyText(x *config.JoinResult) string {
 	host, _, _ := net.SplitHostPort(x.Gossip)
-	return fmt.Sprintf("Copy %s to %s on %s", filepath.Dir(x.Config), p.ConfigDir(), host)
+	return fmt.Sprintf("Copy %s to %s on %s", filepath.Dir(x.Config), config.ServiceDir, host)
 }
 
 func needsText(res *config.JoinResult) string {
@@ -172,16 +172,16 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 				return err
 			}
 			text := fmt.Sprintf("the old machine of %s is locked out. %s, and start the node there\n%s",
-				res.ID, copyText(p, &res.JoinResult), needsText(&res.JoinResult))
+				res.ID, copyText(&res.JoinResult), needsText(&res.JoinResult))
 			if next.Host == "" {
 				text = fmt.Sprintf("the old key of %s is locked out. %s, and restart the node there\n",
-					res.ID, copyText(p, &res.JoinResult))
+					res.ID, copyText(&res.JoinResult))
 			}
 			if res.Stalls {
 				text = fmt.Sprintf("the old key of %s is locked out only once the node runs with its new key, "+
 					"because the cluster needs its vote to commit this change.\n"+
 					"Stop that node now. %s, and start it with its old data directory.\n"+
-					"The chain stalls until then\n", res.ID, copyText(p, &res.JoinResult))
+					"The chain stalls until then\n", res.ID, copyText(&res.JoinResult))
 			}
 			return output.Result(cmd, admin.asJSON, res, "%s%s", text, output.Lines("Note: ", res.Notes))
 		},

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -33,19 +34,21 @@ func (p *Program) run(t *testing.T, args ...string) (code int, stdout, stderr st
 	return code, out.String(), errs.String()
 }
 
-// All help texts and messages use the name of the application's binary instead of "baton".
+// All help texts and messages use the name of the application's binary as the command. The service, its paths and the
+// environment variables are still called baton.
 func TestProgramHasItsOwnName(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	p := New("my-shop", allModules, shop{version: "shop-2"}, shop{version: "shop-1"})
+	misnamed := regexp.MustCompile(`[^/]baton [a-z]|/my-shop|my-shop-[a-z]|MY_SHOP`)
 	seen := 0
 	var walk func(cmd *cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		seen++
 		path := strings.Fields(cmd.CommandPath())[1:]
 		code, help, stderr := p.run(t, append(path, "--help")...)
-		if code != 0 || !strings.Contains(help, "my-shop") || strings.Contains(strings.ToLower(help), "baton") {
+		if code != 0 || !strings.Contains(help, "my-shop") || misnamed.MatchString(help) {
 			t.Errorf("help of %v: status %d, %s%s", path, code, help, stderr)
 		}
 		for _, sub := range cmd.Commands() {
@@ -62,13 +65,13 @@ func TestProgramHasItsOwnName(t *testing.T) {
 	if code != 0 {
 		t.Fatal(stderr)
 	}
-	clitest.MustHave(t, stdout, "for chain my-shop-", ":/etc/my-shop/ && ", " systemctl enable --now my-shop ")
+	clitest.MustHave(t, stdout, "for chain my-shop-", ":/etc/baton/ && ", " systemctl enable --now baton ")
 	conf := filepath.Join(dir, "node1", "config.json")
 	files, err := p.Open(conf)
-	if err != nil || files.Genesis.ChainVersion != "shop-2" || files.Config.DataDir != "/var/lib/my-shop/data" {
+	if err != nil || files.Genesis.ChainVersion != "shop-2" || files.Config.DataDir != "/var/lib/baton/data" {
 		t.Errorf("init wrote %+v, %v", files, err)
 	}
-	t.Setenv("MY_SHOP_LOG_LEVEL", "loud")
+	t.Setenv("BATON_LOG_LEVEL", "loud")
 	if code, _, stderr = p.run(t, "config", "check", "--config", conf); code != 1 ||
 		!strings.HasPrefix(stderr, "my-shop: ") {
 		t.Errorf("status %d, %q", code, stderr)

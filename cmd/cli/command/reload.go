@@ -26,7 +26,7 @@ func newReloadCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			host.ShareKeys(cmd.Context(), p.Name, cfg.Service())
+			host.ShareKeys(cmd.Context(), cfg.Service())
 			var done api.Reloaded
 			if err := admin.Call(cmd.Context(), http.MethodPost, "/reload", nil, &done); err != nil {
 				return err

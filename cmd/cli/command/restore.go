@@ -195,10 +195,10 @@ func (f *restoreFlags) text(res restoreResult) string {
 	for _, peer := range res.Peers {
 		host, _, _ := net.SplitHostPort(peer.Addr)
 		hosts = append(hosts, host)
-		fmt.Fprintf(&b, "  ssh root@%s test ! -e %s/config.json && scp -pr %s %s\n", host, p.ConfigDir(),
-			shellquote.Path(filepath.Join(f.out, peer.ID)+"/."), shellquote.Remote(host, p.ConfigDir()+"/"))
+		fmt.Fprintf(&b, "  ssh root@%s test ! -e %s/config.json && scp -pr %s %s\n", host, config.ServiceDir,
+			shellquote.Path(filepath.Join(f.out, peer.ID)+"/."), shellquote.Remote(host, config.ServiceDir+"/"))
 	}
-	start := fmt.Sprintf("systemctl enable --now %s %[1]s-backup.timer", p.Name)
+	const start = "systemctl enable --now baton baton-backup.timer"
 	fmt.Fprintf(&b, "  scp -pr %s %s\n", shellquote.Path(filepath.Join(f.out, restoredDir)),
 		shellquote.Remote(hosts[0], ""))
 	if len(hosts) > 1 {

@@ -7,8 +7,8 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"regexp"
 	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -123,12 +123,16 @@ func newRoot(p *Program) *cobra.Command {
 	return root
 }
 
-// useName replaces "baton" with name in the help texts of cmd and all its subcommands.
+// commandName matches "baton" as a separate word in a help text, but not within the name of a path or a unit.
+var commandName = regexp.MustCompile("(^|[\\s`(])baton(\\s|- |$)")
+
+// useName replaces the command "baton" with name in the help texts of cmd and all its subcommands.
 func useName(cmd *cobra.Command, name string) {
+	rename := func(text string) string { return commandName.ReplaceAllString(text, "${1}"+name+"${2}") }
 	for _, text := range []*string{&cmd.Use, &cmd.Short, &cmd.Long, &cmd.Example} {
-		*text = strings.ReplaceAll(*text, "baton", name)
+		*text = rename(*text)
 	}
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Usage = strings.ReplaceAll(f.Usage, "baton", name) })
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Usage = rename(f.Usage) })
 	for _, sub := range cmd.Commands() {
 		useName(sub, name)
 	}

@@ -86,7 +86,7 @@ func (r *run) startNodes(ctx context.Context) error {
 	r.screen.event(plain, "created chain %s in %s", r.Genesis.ChainID, r.dir)
 	for _, n := range r.Nodes {
 		n.Command = append(n.Command, "--trace", traceFile(n))
-		n.Env = append(n.Env, fmt.Sprintf("%s=%d", r.opts.Program.EnvName("state.checkpoint_blocks"), checkpointBlocks))
+		n.Env = append(n.Env, fmt.Sprintf("%s=%d", config.EnvName("state.checkpoint_blocks"), checkpointBlocks))
 		if err := r.start(n, "started"); err != nil {
 			return err
 		}

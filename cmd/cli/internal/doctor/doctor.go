@@ -83,7 +83,7 @@ func (d *Diagnosis) add(level api.Level, subject, format string, args ...any) {
 
 func (d *Diagnosis) checkFiles(ctx context.Context, n *operator.Node, c *config.Config, user string) {
 	const subject = "permissions"
-	if as, err := host.CheckAccess(ctx, n.Binary.Name, n.ConfigFile, c, user); err != nil {
+	if as, err := host.CheckAccess(ctx, n.ConfigFile, c, user); err != nil {
 		d.add(api.LevelCritical, subject, "%s", admin.OneLine(err))
 	} else {
 		d.add(api.LevelOK, subject, "%s can read the files and write to the directories; the keys are private",

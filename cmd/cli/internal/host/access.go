@@ -41,8 +41,8 @@ func usedPaths(file string, c *config.Config) (read, write []string) {
 // directories or listen on its ports. It calls [ShareKeys] first. c is the config loaded from file. If name is not
 // empty, access is checked as that user instead of the unit's user. CheckAccess returns the user that it checked, or
 // "" for the current user.
-func CheckAccess(ctx context.Context, program, file string, c *config.Config, name string) (as string, err error) {
-	ShareKeys(ctx, program, c.Service())
+func CheckAccess(ctx context.Context, file string, c *config.Config, name string) (as string, err error) {
+	ShareKeys(ctx, c.Service())
 	read, write := usedPaths(file, c)
 	sandbox := checkSandbox(c, read, write)
 	as, err = checkUser(c, name, read, write)

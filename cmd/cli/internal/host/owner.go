@@ -14,9 +14,9 @@ import (
 
 // ShareKeys makes the unit's user the owner of the key files, as the unit does on every start. This lets root simply
 // copy a key into the keys directory. Errors are ignored, because they surface when the key is read.
-func ShareKeys(ctx context.Context, program string, s config.Service) {
+func ShareKeys(ctx context.Context, s config.Service) {
 	if s.Unit != "" && os.Geteuid() == 0 {
-		_ = exec.CommandContext(ctx, "systemd-tmpfiles", "--create", program+".conf").Run()
+		_ = exec.CommandContext(ctx, "systemd-tmpfiles", "--create", "baton.conf").Run()
 	}
 }
 

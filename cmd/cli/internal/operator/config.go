@@ -43,7 +43,7 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 			return nil, fmt.Errorf("%w: renew %s", err, files.Config.Paths().TLSCert)
 		}
 	}
-	if _, err := host.CheckAccess(ctx, n.Binary.Name, n.ConfigFile, files.Config, user); err != nil {
+	if _, err := host.CheckAccess(ctx, n.ConfigFile, files.Config, user); err != nil {
 		return nil, err
 	}
 	var others Comparison
@@ -163,7 +163,7 @@ func (b *Binary) checkChange(ctx context.Context, file string, old, next *config
 	}
 	var errs []error
 	if next.Service().Unit != "" && !dryRun { // a config without a unit may be meant for another machine
-		_, err := host.CheckAccess(ctx, b.Name, file, next, "")
+		_, err := host.CheckAccess(ctx, file, next, "")
 		errs = append(errs, err)
 	}
 	hasState := func(c *config.Config) bool {
