@@ -23,6 +23,7 @@ self=$(realpath "$0")
 name=baton-lab-$(cksum <<<"$LAB" | cut -d' ' -f1) # names the switch's network namespace and the cgroup
 cgroup=$(findmnt -fnt cgroup2 -o TARGET || true)/$name
 packages=systemd,systemd-sysv,dbus,openssh-server,openssl,curl,iproute2,procps,passwd,less,nano,python3,ansible-core,nftables
+packages+=,sudo,prometheus
 
 die() {
 	echo "lab: $*" >&2
@@ -74,6 +75,7 @@ make_image() (
 	unshare --mount mmdebstrap --quiet --mode=root --variant=apt --format=directory --dpkgopt=force-unsafe-io \
 		--include=$packages "${SUITE:-bookworm}" "$1.part"
 	chroot "$1.part" systemctl -q --root / enable systemd-networkd
+	chroot "$1.part" systemctl -q --root / disable prometheus
 	chroot "$1.part" systemctl -q --root / mask getty.target apt-daily.timer apt-daily-upgrade.timer fstrim.timer
 	: >"$1.part/etc/resolv.conf"
 	mv "$1.part" "$1"
