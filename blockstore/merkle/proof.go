@@ -83,3 +83,15 @@ func VerifyProof(root Hash, key []byte, proof [][]byte) (value []byte, present b
 	}
 	return nil, false, ErrBadProof // unreachable: the loop always returns at the last node
 }
+
+// SharedPrefix returns the length in bytes of the longest prefix that key shares with any key in the map. proof must
+// be a proof that [VerifyProof] has accepted for key.
+func SharedPrefix(key []byte, proof [][]byte) int {
+	depth, shared := 0, 0
+	for _, enc := range proof {
+		n, _ := decodeNode(enc) // VerifyProof has decoded it before
+		shared = depth + n.path().common(key, depth)
+		depth += int(n.pathLen) + 1
+	}
+	return shared / 2
+}

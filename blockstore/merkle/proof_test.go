@@ -185,3 +185,20 @@ func FuzzDecodeNode(f *testing.F) {
 		}
 	})
 }
+
+func TestSharedPrefix(t *testing.T) {
+	m, rng := proofMap(t, 30)
+	for range 500 {
+		key, want := randomKey(rng), 0
+		rangeErr := m.Range(nil, nil, func(stored, _ []byte) bool {
+			for want < len(key) && bytes.HasPrefix(stored, key[:want+1]) {
+				want++
+			}
+			return true
+		})
+		proof, err := m.Prove(key)
+		if got := SharedPrefix(key, proof); got != want || err != nil || rangeErr != nil {
+			t.Fatalf("key %x: got %d, want %d (%v, %v)", key, got, want, err, rangeErr)
+		}
+	}
+}

@@ -22,6 +22,8 @@ type Collection interface{ declaration() declaredMap }
 // The list protects your data during upgrades: the chain refuses to switch to a version whose maps are incompatible
 // with the stored ones, or that omits a map which still has entries (PROTOCOL U13). Listing a [MovedMap] also covers
 // its old Map, and starts its migration. [New] returns [ErrBadApp] if two different maps share a name.
+//
+// Clients can read and prove the entries of every listed map through GET /v1/maps/NAME.
 func Uses(maps ...Collection) Handler {
 	h := Handler{dueOnly: true}
 	for _, m := range maps {
@@ -32,6 +34,7 @@ func Uses(maps ...Collection) Handler {
 
 // declaredMap is the non-generic interface of a Map.
 type declaredMap interface {
+	jsonMapReader
 	describe() mapDescription
 	// checkEntries decodes about size bytes of entries from each end of the Map. If the version writes to the Map, it
 	// also checks that each entry can be stored and read again, and looks it up in the indexes.

@@ -85,15 +85,19 @@ func keyLayoutOf(t reflect.Type) (keyLayout, error) {
 func (l keyLayout) String() string {
 	texts := make([]string, len(l))
 	for i, f := range l {
-		texts[i] = string(f.kind)
-		if f.kind == keyBytes {
-			texts[i] += fmt.Sprint(f.size)
-		}
+		texts[i] = f.typeName()
 		if f.descending {
 			texts[i] += " desc"
 		}
 	}
 	return "(" + strings.Join(texts, ", ") + ")"
+}
+
+func (f *keyField) typeName() string {
+	if f.kind == keyBytes {
+		return fmt.Sprintf("%s%d", f.kind, f.size)
+	}
+	return string(f.kind)
 }
 
 func (f *keyField) of(key reflect.Value) reflect.Value {

@@ -137,32 +137,46 @@ func (o *order[K, V]) each(r Reader, s Span, fn func(key K, value V) (bool, erro
 }
 
 func (o *order[K, V]) page(r Reader, s Span, cursor string, limit int) (Page[K, V], error) {
+	entries := []Entry[K, V]{}
+	next, err := o.visitPage(r, s, cursor, limit, func(e Entry[K, V]) (bool, error) {
+		entries = append(entries, e)
+		return true, nil
+	})
+	return Page[K, V]{Entries: entries, Next: next}, err
+}
+
+// visitPage calls add for each entry of a page, and returns the cursor for the next page. add can end the page early
+// by returning false.
+func (o *order[K, V]) visitPage(
+	r Reader, s Span, cursor string, limit int, add func(Entry[K, V]) (hasRoom bool, err error),
+) (next string, err error) {
 	b, err := s.bounds(o.prefix, o.key)
 	if err != nil {
-		return Page[K, V]{}, err
+		return "", err
 	}
 	if cursor != "" {
 		last, err := base64.RawURLEncoding.DecodeString(cursor)
 		if err != nil {
-			return Page[K, V]{}, fmt.Errorf("%w: %s is not a valid cursor", ErrBadSpan, codec.Quoted([]byte(cursor)))
+			return "", fmt.Errorf("%w: %s is not a valid cursor", ErrBadSpan, codec.Quoted([]byte(cursor)))
 		}
 		b.skip(slices.Concat(o.prefix, last))
 	}
 	if limit < 1 || limit > MaxPage {
 		limit = MaxPage
 	}
-	p := Page[K, V]{Entries: []Entry[K, V]{}}
 	var last []byte
-	err = o.visit(r, b, func(position []byte, e Entry[K, V]) (bool, error) {
-		if len(p.Entries) == limit {
-			p.Next = base64.RawURLEncoding.EncodeToString(last[len(o.prefix):])
+	hasRoom := true
+	err = o.visit(r, b, func(position []byte, e Entry[K, V]) (_ bool, err error) {
+		if limit == 0 || !hasRoom {
+			next = base64.RawURLEncoding.EncodeToString(last[len(o.prefix):])
 			return false, nil
 		}
-		p.Entries = append(p.Entries, e)
+		limit--
 		last = position
-		return true, nil
+		hasRoom, err = add(e)
+		return true, err
 	})
-	return p, noteChanged(r, err)
+	return next, noteChanged(r, err)
 }
 
 func (o *order[K, V]) visit(r Reader, b bounds, fn visitor[K, V]) error {

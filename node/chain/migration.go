@@ -102,14 +102,15 @@ func (ex *execution) migration() (*MigrationProgress, error) {
 	return p, nil
 }
 
-// markMigrations records all of this version's migrations as started, so that no later upgrade starts them again.
+// markMigrations records all of this version's migrations as started, so that no later upgrade starts them again. It
+// also records the maps that they replace.
 func (o *overlay) markMigrations() error {
 	for _, m := range o.code.migrations {
 		if err := o.set([]byte(keyMigratedPrefix+m.name), []byte{}); err != nil {
 			return err
 		}
 	}
-	return nil
+	return o.markReplacedMaps()
 }
 
 // beginMigrations queues this version's new migrations behind any unfinished ones. It fails if the version lacks an
@@ -138,7 +139,7 @@ func (ex *execution) beginMigrations() error {
 		}
 	}
 	if len(p.Names) == 0 {
-		return nil
+		return ex.overlay.markReplacedMaps()
 	}
 	return errors.Join(ex.overlay.markMigrations(), ex.scheduleStep(p))
 }

@@ -1,0 +1,199 @@
+package chain
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+// ErrNoMap is returned for a map that the App does not list in [Uses], or that a [MovedMap] has replaced.
+var ErrNoMap = errors.New("unknown map")
+
+// mapPageBytes is a soft limit on the size of a page of MapEntry values. The entry that reaches it ends the page.
+const mapPageBytes = 1 << 20
+
+// MapEntry is an entry of a [Map] in JSON, for callers that do not know its Go types.
+type MapEntry struct {
+	// Map is the name of the map.
+	Map string
+	// Key is in the form of [FormatMapKey]. Value is nil if the map does not contain the key.
+	Key, Value json.RawMessage
+}
+
+// MapType describes a [Map], a [Value] or a [Counter].
+type MapType struct {
+	Name string
+	// Key lists the fields of the key. It is empty for a Value or a Counter.
+	Key []MapKeyField
+}
+
+// MapKeyField describes one field of a map's key.
+type MapKeyField struct {
+	// Name is the Go name of the field, or "" if the key is not a struct.
+	Name string
+	// Type is a field type from FORMAT.md, such as "string" or "bytes32".
+	Type       string
+	Descending bool
+}
+
+// jsonMapReader reads a Map regardless of its type parameters.
+type jsonMapReader interface {
+	// jsonGet returns the entry with the raw key stored.
+	jsonGet(r Reader, stored []byte) (MapEntry, error)
+	jsonPage(r Reader, cursor string, limit int) (entries []MapEntry, next string, err error)
+}
+
+func (m *Map[K, V]) jsonEntry(e Entry[K, V]) (MapEntry, error) {
+	value, err := m.encodeValue(&e.Value)
+	return MapEntry{Map: m.name, Key: m.key.format(m.key.encode(nil, e.Key)), Value: value}, err
+}
+
+func (m *Map[K, V]) jsonGet(r Reader, stored []byte) (MapEntry, error) {
+	absent := MapEntry{Map: m.name, Key: m.key.format(stored[len(m.prefix):])}
+	var key K
+	if !m.key.decode(stored[len(m.prefix):], reflect.ValueOf(&key).Elem()) {
+		return absent, nil // an integer is too large for K
+	}
+	value, found, err := m.Get(r, key)
+	if !found {
+		return absent, err
+	}
+	return m.jsonEntry(Entry[K, V]{key, value})
+}
+
+func (m *Map[K, V]) jsonPage(r Reader, cursor string, limit int) (entries []MapEntry, next string, err error) {
+	size := 0
+	next, err = m.order().visitPage(r, All(), cursor, limit, func(e Entry[K, V]) (bool, error) {
+		entry, err := m.jsonEntry(e)
+		entries = append(entries, entry)
+		size += len(entry.Key) + len(entry.Value)
+		return size < mapPageBytes, err
+	})
+	return entries, next, err
+}
+
+// DecodeEntry decodes a key and a value of the state with the map declarations of the given version, which include the
+// old Map of each [MovedMap]. It returns false if key does not belong to an entry of these maps, as for an account or
+// an index. It does not call the App, so the result contains value unchanged.
+func (e *Executor) DecodeEntry(version string, key, value []byte) (MapEntry, bool) {
+	code := e.codeFor(version)
+	if code == nil {
+		return MapEntry{}, false
+	}
+	for _, m := range code.maps {
+		if rest, ok := bytes.CutPrefix(key, appKey(code.app.Name(), valuePrefix(m.name))); ok {
+			text := m.key.format(rest)
+			return MapEntry{Map: m.name, Key: text, Value: value}, text != nil
+		}
+	}
+	return MapEntry{}, false
+}
+
+// Maps describes the maps that can be read in s, in the order given to [Uses]. It can return [ErrNoCode].
+func (e *Executor) Maps(s *State) (maps []MapType, err error) {
+	code := e.codeFor(s.AppVersion())
+	if code == nil {
+		return nil, fmt.Errorf("%w: %q", ErrNoCode, s.AppVersion())
+	}
+	for _, m := range code.maps {
+		if m.replaced {
+			continue
+		}
+		t := MapType{Name: m.name}
+		for _, f := range m.key {
+			t.Key = append(t.Key, MapKeyField{Name: f.name, Type: f.typeName(), Descending: f.descending})
+		}
+		maps = append(maps, t)
+	}
+	return maps, nil
+}
+
+// readableMap returns the named map of the version that serves queries for s, and the name of the App.
+func (e *Executor) readableMap(s *State, name string) (m *versionMap, app string, err error) {
+	code := e.codeFor(s.AppVersion())
+	if code == nil {
+		return nil, "", fmt.Errorf("%w: %q", ErrNoCode, s.AppVersion())
+	}
+	if m = code.findMap(name); m != nil && !m.replaced {
+		return m, code.app.Name(), nil
+	}
+	next, replaced, err := s.tree.Get([]byte(keyReplacedPrefix + name))
+	switch {
+	case err != nil:
+		return nil, "", fmt.Errorf("read state: %w", err)
+	case replaced:
+		return nil, "", fmt.Errorf("%w %q: it has been replaced by %q", ErrNoMap, name, next)
+	}
+	return nil, "", fmt.Errorf("%w %.80q: version %s does not list it in chain.Uses", ErrNoMap, name, s.AppVersion())
+}
+
+// queryMap calls read with the limits and the errors of a query.
+func (s *State) queryMap(ctx context.Context, app string, read func(r Reader) error) error {
+	return s.Read(ctx, app, func(r Reader) error {
+		err := read(r)
+		if err != nil && !errors.Is(err, ErrBadSpan) {
+			return fmt.Errorf("%w: %w", ErrQuery, err)
+		}
+		return err
+	})
+}
+
+// storedKey returns the raw key in the state of app for a key in JSON form.
+func (l keyLayout) storedKey(app, name, key string) ([]byte, error) {
+	stored, err := l.parse(valuePrefix(name), key)
+	if err == nil && len(appKey(app, stored)) > merkle.MaxKeyBytes {
+		return nil, l.badKey(key, "it is too long to be stored")
+	}
+	return stored, err
+}
+
+// ReadMapEntry is [Map.Get] for the named map of the version given by [State.AppVersion]. key is in the form of
+// [FormatMapKey], and a single field needs no quotes. It can return [ErrNoMap], [ErrBadMapKey] and the errors of
+// [Executor.Query]. Like a query, it runs the App's code.
+func (e *Executor) ReadMapEntry(ctx context.Context, s *State, name, key string) (entry MapEntry, err error) {
+	m, app, err := e.readableMap(s, name)
+	if err != nil {
+		return MapEntry{}, err
+	}
+	stored, err := m.key.storedKey(app, name, key)
+	if err != nil {
+		return MapEntry{}, err
+	}
+	err = s.queryMap(ctx, app, func(r Reader) (err error) {
+		entry, err = m.jsonGet(r, stored)
+		return err
+	})
+	if entry.tooLarge() {
+		return MapEntry{}, ErrQueryTooLarge
+	}
+	return entry, err
+}
+
+// tooLarge reports whether the App has converted a stored value to more than a query may return.
+func (e MapEntry) tooLarge() bool { return len(e.Value) > maxAnswerBytes-2*mapPageBytes }
+
+// ReadMapPage is [Map.Page] over all entries of the named map, except that a page also ends after about 1 MiB. It can
+// return [ErrNoMap], [ErrBadSpan] for an invalid cursor, and the errors of [Executor.Query], which may wrap
+// [ErrMoving].
+func (e *Executor) ReadMapPage(
+	ctx context.Context, s *State, name, cursor string, limit int,
+) (entries []MapEntry, next string, err error) {
+	m, app, err := e.readableMap(s, name)
+	if err != nil {
+		return nil, "", err
+	}
+	err = s.queryMap(ctx, app, func(r Reader) (err error) {
+		entries, next, err = m.jsonPage(r, cursor, limit)
+		return err
+	})
+	if slices.ContainsFunc(entries, MapEntry.tooLarge) {
+		return nil, "", ErrQueryTooLarge
+	}
+	return entries, next, err
+}

@@ -1,0 +1,145 @@
+package chain
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// movingItems returns a chain that has just switched from the map "old" to "items", which has different keys. Version
+// "c" reuses the name "old".
+func movingItems(t *testing.T, entries uint64) (*timedChain, itemMaps) {
+	t.Helper()
+	m := newItemMaps()
+	l := newTimedChain(t, newSchedulerApp("a", m.fills(), Uses(m.old)), newSchedulerApp("b", Uses(m.items)),
+		newSchedulerApp("c", Uses(m.old)))
+	l.send(fill{0, entries})
+	if fault := l.upgrade("b"); fault != nil {
+		t.Fatal(fault)
+	}
+	return l, m
+}
+
+func TestDecodeEntry(t *testing.T) {
+	l, m := movingItems(t, 1)
+	old, moved := m.old.key.encode(m.old.prefix, -7), m.items.key.encode(m.items.prefix, keyOfItem(7))
+	for _, c := range []struct {
+		version string
+		key     []byte
+		want    string
+	}{
+		{"a", old, "{old -7 1}"},
+		{"b", old, "{old -7 1}"},
+		{"b", moved, "{items [true,7] 1}"},
+		{"a", moved, ""},
+		{"missing", old, ""},
+		{"b", moved[:len(moved)-1], ""},
+		{"b", m.items.formKey(), ""},
+		{"b", m.byRank.position(keyOfItem(7), item{}), ""},
+	} {
+		e, ok := l.leader.DecodeEntry(c.version, appKey("diary", c.key), []byte("1"))
+		if ok != (c.want != "") || ok && fmt.Sprintf("%s", e) != c.want {
+			t.Errorf("%q in version %s: got %s, %t, want %q", c.key, c.version, e, ok, c.want)
+		}
+	}
+}
+
+// A migration step runs after each page.
+func TestReadMapDuringMigration(t *testing.T) {
+	const entries = 2*stepEntries + 1
+	l, _ := movingItems(t, entries)
+	seen := map[string]bool{}
+	for cursor, more := "", true; more; more = cursor != "" {
+		page, next, err := l.leader.ReadMapPage(t.Context(), l.state, "items", cursor, 150)
+		must(t, err)
+		for _, e := range page {
+			got, err := l.leader.ReadMapEntry(t.Context(), l.state, "items", string(e.Key))
+			if err != nil || seen[string(e.Key)] || string(got.Value) != `{"Group":"a","Price":1}` {
+				t.Fatalf("%s: got %s, %v, seen before: %t", e, got, err, seen[string(e.Key)])
+			}
+			seen[string(e.Key)] = true
+		}
+		if cursor = next; l.state.Migration() != nil {
+			l.after(StepPause)
+		}
+	}
+	if len(seen) != entries {
+		t.Errorf("listed %d of %d entries", len(seen), entries)
+	}
+	_, _, err := l.leader.ReadMapPage(t.Context(), l.state, "old", "", 1)
+	if !errors.Is(err, ErrNoMap) || !strings.Contains(err.Error(), `replaced by "items"`) {
+		t.Errorf("the old map: %v", err)
+	}
+	if maps, err := l.leader.Maps(l.state); err != nil || fmt.Sprint(maps) != "[{items [{Odd bool false} {Number int true}]}]" {
+		t.Errorf("got %v, %v", maps, err)
+	}
+}
+
+func TestMapPageIsLimitedInBytes(t *testing.T) {
+	ctx, m := newContext(), NewMap[int, string]("large")
+	for n := range 3 {
+		must(t, m.Set(ctx, n, strings.Repeat("x", mapPageBytes/2)))
+	}
+	first, cursor, err := m.jsonPage(ctx, "", MaxPage)
+	must(t, err)
+	rest, cursor, err := m.jsonPage(ctx, cursor, MaxPage)
+	if len(first) != 2 || len(rest) != 1 || cursor != "" || err != nil {
+		t.Errorf("pages of %d and %d entries, cursor %q, %v", len(first), len(rest), cursor, err)
+	}
+}
+
+func TestMapProofsThroughMigration(t *testing.T) {
+	l, m := movingItems(t, stepEntries+1)
+	expect := func(want string) {
+		t.Helper()
+		var got []string
+		for _, key := range []string{"[false,0]", fmt.Sprintf("[false,%d]", stepEntries), "[true,0]"} {
+			e, _, err := l.leader.ProveMapEntry(t.Context(), l.state, "items", key)
+			if _, retryable := RejectionOf(err); retryable {
+				got = append(got, "retry")
+				continue
+			}
+			must(t, err)
+			got = append(got, fmt.Sprint(e.Value != nil))
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("the first, the last and a missing entry: got %v, want %s", got, want)
+		}
+		p, err := l.state.proveMapKey("diary", "old", m.old.key.encode(m.old.prefix, 0))
+		must(t, err)
+		if e, err := p.Verify(l.state.Root(), "old", "0"); err == nil {
+			t.Errorf("proved %s in the replaced map", e)
+		}
+	}
+	expect("retry retry retry")
+	l.after(StepPause)
+	expect("true retry retry")
+	l.after(StepPause)
+	expect("true true false")
+
+	if fault := l.upgrade("c"); fault != nil {
+		t.Fatal(fault)
+	}
+	if e, _, err := l.leader.ProveMapEntry(t.Context(), l.state, "old", "0"); err != nil || e.Value != nil {
+		t.Errorf("a reused name: got %s, %v", e, err)
+	}
+}
+
+// Any key that can be parsed has a JSON form that identifies the same entry.
+func FuzzMapKey(f *testing.F) {
+	f.Add("key (string desc, int, bytes2)", `[{"hex":"ff00"},-1,"0aff"]`)
+	f.Add("key (amount, bool, uint), index a (int)", `["1",true,2]`)
+	f.Add("key (string)", "A1")
+	f.Add("key ()", "[]")
+	f.Fuzz(func(t *testing.T, schema, key string) {
+		l, ok := keyLayoutOfSchema(schema)
+		data, err := l.parse(nil, key)
+		if !ok || err != nil || strings.Contains(schema, "time") { // a time zone can move a year out of range
+			return
+		}
+		if again, err := l.parse(nil, string(l.format(data))); err != nil || string(again) != string(data) {
+			t.Errorf("%x is formatted as %s and parsed as %x, %v", data, l.format(data), again, err)
+		}
+	})
+}
