@@ -1,5 +1,8 @@
 ---
 # Restarts every node, one at a time. To restart only the nodes that need it, run site.yml.
+- name: Check the inventory
+  ansible.builtin.import_playbook: inventory.yml
+
 - name: Restart the nodes, one at a time
   hosts: baton
   gather_facts: false

@@ -43,11 +43,12 @@ func TestTutorial(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	needTools(t, "hash curl")
+	needTools(t, "hash curl make")
 	// The tutorial needs only baton's own dependencies, so it runs offline once the module cache contains them. It
 	// keeps GOFLAGS to share the build cache, and skips vet, which would analyze every dependency again. The longer
 	// election timeout keeps an overloaded machine from changing leaders all the time.
 	const prepare = `go mod download
+go -C scripts/deb mod download
 export GOPROXY=off GOSUMDB=off GOWORK=off GOFLAGS="$(go env GOFLAGS) -vet=off"
 export BATON_TIMING_HEARTBEAT=100ms BATON_TIMING_ELECTION_TIMEOUT=2s
 ln -s "$PWD" ~/baton

@@ -200,6 +200,11 @@ func TestGuide(t *testing.T) {
 			}
 			if strings.HasPrefix(name, "ansible") {
 				home["play"] = "testdata/play.sh"
+			}
+			if name == "ansibleapp" {
+				home["baton.deb"], home["next.deb"] = tutorialPackages(t)
+			}
+			if name == "ansible3" || name == "ansible5" {
 				home["baton-chaos"] = build(t, `CGO_ENABLED=0 go -C scripts/chaos build -o "$OUT" .`)
 			}
 			if name == "validator" {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs Ansible on the admin machine for the ansible3 and ansible5 scenarios. Ansible runs at maximum verbosity, and all
+# Runs Ansible on the admin machine for the ansible* scenarios. Ansible runs at maximum verbosity, and all
 # output is kept in all.log so that it can be searched for leaked secrets.
 #
 #	play run ARGUMENTS...              ansible-playbook with these arguments
@@ -7,9 +7,16 @@
 #	play unchanged PLAYBOOK FLAGS...   the playbook must succeed and report no change
 #	play fails TEXT PLAYBOOK FLAGS...  the playbook must fail with an error that contains TEXT
 #	play snapshot NUMBER...            print a fingerprint of the files and processes of these nodes and of admin
+#	play bob ARGUMENTS...              run play as a colleague, who has the current inventory but his own secrets
+#	play configs NUMBER...             print the configs of these nodes
+#	play book NUMBER SEAT              book a seat through this node
+#	play query EXPRESSION              succeed if the Prometheus query has a result
 #	play scrape                        fetch the metrics of all Prometheus targets, and print how many there are
 #	play secrets NUMBER...             fail if a secret was printed, or if an offline key is on one of these nodes
 set -euo pipefail
+# These settings only save CPU time.
+export ANSIBLE_PYTHON_INTERPRETER=/usr/bin/python3 ANSIBLE_MODULE_COMPRESSION=ZIP_STORED
+export ANSIBLE_SSH_ARGS='-o ControlMaster=auto -o ControlPersist=60s -o KexAlgorithms=curve25519-sha256'
 
 run() {
 	local status=0
@@ -33,10 +40,26 @@ snapshot() {
 	done
 }
 
+bob() {
+	cp -r inventory.ini group_vars genesis.json ca.pem ~bob
+	chown -R bob: ~bob
+	cd ~bob
+	runuser -u bob -- bash play "$@" -e ansible_user=ops -e ansible_become_password=secret
+}
+
+configs() { for i; do ssh "10.0.0.$i" cat /etc/baton/config.json; done; }
+
+book() {
+	SSL_CERT_FILE=ca.pem BATON_TOKEN=file:secrets/client.token \
+		tickets tx book --api "https://10.0.0.$1:7002" --key secrets/me.json --seat "$2"
+}
+
+query() { curl -fs http://localhost:9090/api/v1/query --data-urlencode "query=$1" | grep '"value"'; }
+
 scrape() {
 	local target count=0
 	for target in $(python3 -c 'import json; print(*json.load(open("baton-targets.json"))[0]["targets"])'); do
-		curl -fsS --cacert secrets/ca.pem --oauth2-bearer "$(cat secrets/tokens/monitor.token)" \
+		curl -fsS --cacert ca.pem --oauth2-bearer "$(cat secrets/monitor.token)" \
 			"https://$target/metrics" | grep '^baton_verdict' >/dev/null
 		count=$((count + 1))
 	done
@@ -55,9 +78,11 @@ secrets() {
 			test $? = 1' <offline.txt
 	done
 	# Li8AAAAA is the start of a node's files as a tar archive in base64.
-	printf '%s\n' 'PRIVATE KEY' private_key Li8AAAAA hunter2 | cat - offline.txt secrets/tokens/*.token >secrets.txt
+	printf '%s\n' 'PRIVATE KEY' private_key Li8AAAAA hunter2 | cat - offline.txt secrets/*.token >secrets.txt
 	ssh "10.0.0.$1" cat /etc/baton/keys/processor.json |
 		python3 -c 'import json, sys; print(json.load(sys.stdin)["private_key"])' >>secrets.txt
+	# The role passes files to its modules in base64.
+	for text in '-----BEGIN PRIVATE' hunter "$(head -c 30 secrets/replica.token)"; do printf %s "$text" | base64; done >>secrets.txt
 	grep -q 'SSH: EXEC' all.log
 	! grep -oFf secrets.txt all.log
 }

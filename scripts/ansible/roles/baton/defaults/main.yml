@@ -2,33 +2,37 @@
 # Required, without a default:
 #   baton_chain_id   the id of the chain, such as mychain
 #   baton_backup_to  a directory on a volume that all machines mount, or s3://BUCKET/PATH
+#   baton_tokens     the valid API tokens, as a list of the lines that `baton token issue --out FILE` prints
 
-# The Debian package on the controller, and the name of the program in it.
+# The Debian package on the controller. A version older than the cluster's requires -e baton_allow_downgrade=true.
 baton_package: "{{ inventory_dir }}/baton.deb"
-baton_program: baton
+baton_allow_downgrade: false
 
-# The absolute path of the controller's directory for the CA, the tokens and the keys.
+# The absolute path of the controller's directory for private keys.
 baton_secrets_dir: "{{ inventory_dir }}/secrets"
+
+# The first run writes these two public files. They are part of the inventory, so commit them with it.
+baton_genesis_file: "{{ inventory_dir }}/genesis.json"
+baton_ca_file: "{{ inventory_dir }}/ca.pem"
 
 # The Prometheus target file (file_sd) that is written on the controller.
 baton_targets_file: "{{ inventory_dir }}/baton-targets.json"
 
-# Settings for `baton config set`, such as {retention.period: 168h}. Removing a key does not reset it on the nodes.
+# Settings for `baton config set`, such as {retention.period: 168h}. Removing a key restores its original value.
 # Every user of a machine can read its config.json, so put passwords into baton_key_files and refer to file:keys/NAME.
 baton_settings: {}
 
-# The API tokens and their scopes. Removing a name revokes its token.
-baton_tokens:
-  client: submit,read
-  monitor: read,monitor
+# Secret files to copy into /etc/baton/keys, such as the secret key of an object store. Each entry maps an absolute path
+# on the controller to the checksum that sha256sum prints for the file.
+baton_key_files: {}
 
-# Secret files on the controller to copy into /etc/baton/keys, such as the secret key of an object store.
-baton_key_files: []
+# The token that a replica sends to the members. baton_tokens must list it, with the scopes submit,read,monitor.
+baton_replica_token_file: "{{ baton_secrets_dir }}/replica.token"
 
 # Set this to false if something else maintains /etc/baton/cert.pem and /etc/baton/keys/key.pem.
 baton_issue_certificates: true
 
-# How long to wait until a node may stop, or until it is a healthy voter.
+# How long to wait until a node may stop, or until it is healthy.
 baton_wait: 5m
 
 # Without keepalives, a run hangs when a machine loses power while Ansible has an SSH connection to it.
@@ -43,8 +47,7 @@ baton_init_args: [] # further arguments for `baton init`, such as [--root, 2/3]
 baton_test_cluster: false
 baton_chaos_program: "{{ inventory_dir }}/baton-chaos"
 baton_chaos_key: "{{ baton_secrets_dir }}/me.json" # each run spends 60000 from this account
-baton_chaos_token: client # a name in baton_tokens, with the scopes submit and read
-baton_chaos_ca: "{{ baton_secrets_dir }}/ca.pem"
+baton_chaos_token_file: "{{ baton_secrets_dir }}/client.token" # with the scopes submit and read
 baton_chaos_rate: 50 # payments per second
 baton_chaos_hold: 10 # how many seconds a partition lasts
 baton_chaos_timeout: 120 # after how many seconds a machine removes the firewall rules by itself
@@ -53,3 +56,4 @@ baton_chaos_timeout: 120 # after how many seconds a machine removes the firewall
 #   baton_id              the node's id (default: the host's name); a new chain needs the ids node1, node2 and so on
 #   baton_address         the address that other nodes and clients use (default: ansible_host, or the host's name)
 #   baton_listen_address  the machine's own address, if it is behind NAT
+#   baton_replica         true for a replica, which serves the API but is not a member

@@ -23,12 +23,13 @@ def is_ip(address):
 
 def main():
     module = AnsibleModule({
-        "path": {"type": "path", "required": True},
+        "ca": {"type": "path", "required": True},
+        "ca_key": {"type": "path", "required": True, "no_log": False},
         "name": {"required": True},
         "address": {"required": True},
         "current": {"default": ""},
     }, supports_check_mode=True)
-    secrets, address = Path(module.params["path"]), module.params["address"]
+    ca_file, ca_key, address = module.params["ca"], module.params["ca_key"], module.params["address"]
 
     def openssl(*args, check=True):
         rc, _, stderr = module.run_command(["openssl", *map(str, args)])
@@ -38,17 +39,21 @@ def main():
 
     with tempfile.TemporaryDirectory() as work:
         ca, cert, key = (Path(work, name) for name in ("ca.pem", "cert.pem", "key.pem"))
-        # While the CA is being replaced, ca.pem also contains the old CA. Only the first certificate counts.
-        openssl("x509", "-in", secrets / "ca.pem", "-out", ca)
+        # While the CA is being replaced, ca.pem contains both CAs. Only the first certificate counts.
+        openssl("x509", "-in", ca_file, "-out", ca)
         cert.write_text(module.params["current"])
         name_check = "-verify_ip" if is_ip(address) else "-verify_hostname"
         if (openssl("verify", "-trusted", ca, "-partial_chain", name_check, address, cert, check=False)
                 and openssl("x509", "-in", cert, "-checkend", RENEW_DAYS * 86400, check=False)):
             module.exit_json(changed=False)
+        if (module.run_command(["openssl", "pkey", "-in", ca_key, "-pubout"])[1]
+                != module.run_command(["openssl", "x509", "-in", str(ca), "-noout", "-pubkey"])[1]):
+            module.fail_json(msg=f"{module.params['name']} needs a new certificate, but {ca_key} is missing or is not "
+                             f"the key of the first CA in {ca_file}. Get the current key.")
         if module.check_mode:
             module.exit_json(changed=True)
         openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", VALID_DAYS,
-                "-subj", "/CN=" + module.params["name"], "-CA", ca, "-CAkey", secrets / "ca.key",
+                "-subj", "/CN=" + module.params["name"], "-CA", ca, "-CAkey", ca_key,
                 "-keyout", key, "-out", cert, "-addext", "basicConstraints=CA:FALSE",
                 "-addext", f"subjectAltName={'IP' if is_ip(address) else 'DNS'}:{address}")
         module.exit_json(changed=True, certificate=cert.read_text(), key=key.read_text())

@@ -1,10 +1,13 @@
 """Reports the state of the baton node on a machine. It changes nothing, and returns no secrets."""
 
+import ipaddress
 import json
 import os
+import socket
 import ssl
 
 from ansible.module_utils.basic import AnsibleModule
+from ansible.module_utils.baton import CONFIG_DIR, UNVERIFIED, is_active, is_replica, read_config, read_status
 
 
 def read(directory, name):
@@ -14,11 +17,14 @@ def read(directory, name):
 
 def identity(directory):
     """Returns the node's id and address, and the first processor's public key, which identifies the chain."""
-    config = json.loads(read(directory, "config.json"))
+    config = read_config()
     genesis = json.loads(read(directory, config["genesis_file"]))
-    addr = next(peer["addr"] for peer in config["peer"]["peers"] if peer["id"] == config["id"])
-    address = addr.rpartition(":")[0].strip("[]")
-    return {"id": config["id"], "address": address, "chain": genesis["processor"]["public_key"]}
+    if is_replica(config):
+        addr = config.get("api", {}).get("listen", "")
+    else:
+        addr = next(peer["addr"] for peer in config["peer"]["peers"] if peer["id"] == config["id"])
+    return {"id": config["id"], "address": addr.rpartition(":")[0].strip("[]"), "replica": is_replica(config),
+            "chain": genesis["processor"]["public_key"]}
 
 
 def certificate(directory):
@@ -33,38 +39,53 @@ def certificate(directory):
     return text[text.find("-----BEGIN CERTIFICATE-----"):].partition(end)[0] + end
 
 
-def cluster_view(module, program):
-    """Returns what the running node reports about itself."""
-    status = json.loads(module.run_command([program, "status", "--json"])[1] or "{}")
-    own = next((node for node in status.get("nodes", []) if node["id"] == status.get("id")), {})
-    return {
-        "in_cluster": status.get("config_version", 0) > 0,
-        "has_leader": bool(status.get("leader")),
-        "has_left": own.get("held", False),
-        "pending_restart": own.get("pending_restart", []),
-    }
+def installed_version(module):
+    """Returns the version of the application's package, or "" if it is not completely installed."""
+    package = module.run_command(["dpkg-query", "--search", "/usr/bin/baton"])[1].partition(":")[0]
+    if not package:
+        return ""
+    state, version = module.run_command(["dpkg-query", "-Wf", "${db:Status-Status} ${Version}", package],
+                                        expand_user_and_vars=False)[1].split()
+    return version if state == "installed" else ""
+
+
+def check_address(module, host):
+    """Fails if a new node could not listen on host. Once the node has a config, `baton config check` does this."""
+    try:
+        addresses = {entry[4][0] for entry in socket.getaddrinfo(host, None)}
+    except OSError as error:
+        problem = f"does not resolve ({error.strerror})"
+    else:
+        if host in addresses or not all(ipaddress.ip_address(address).is_loopback for address in addresses):
+            return
+        problem = f"resolves only to the loopback address {min(addresses)}"
+    module.fail_json(msg=f"On this machine, {host} {problem}. In /etc/hosts, map {host} to the machine's address in "
+                     "the cluster's network.")
 
 
 def main():
-    module = AnsibleModule({"program": {"required": True}}, supports_check_mode=True)
-    program = module.params["program"]
-    config_dir, state_dir = "/etc/" + program, "/var/lib/" + program
+    module = AnsibleModule({"listen": {}}, supports_check_mode=True)
+    config_dir, version = str(CONFIG_DIR), installed_version(module)
+    status = read_status(module)[0] if version and is_active(module) else {}
     info = {
-        "installed": module.run_command(["dpkg-query", "-Wf", "${db:Status-Status}", program])[1] == "installed",
+        "installed": bool(version),
+        "version": version,
         "configured": os.path.exists(config_dir + "/config.json"),
-        "has_data": any(files for _, _, files in os.walk(state_dir)),
-        "running": module.run_command(["systemctl", "is-active", program + ".service"])[0] == 0,
+        "has_data": any(files for _, _, files in os.walk("/var/lib/baton")),
         "certificate": certificate(config_dir),
-        "id": "", "address": "", "chain": "",
-        "in_cluster": False, "has_leader": False, "has_left": False, "pending_restart": [],
+        "responding": "id" in status,
+        "unverified": UNVERIFIED.exists(),
+        "in_cluster": status.get("config_version", 0) > 0,
+        "has_leader": bool(status.get("leader")),
+        "id": "", "address": "", "chain": "", "replica": False,
     }
     if info["configured"]:
         try:
             info.update(identity(config_dir))
         except (OSError, ValueError, KeyError, StopIteration) as error:
-            module.fail_json(msg=f"{config_dir} is invalid ({type(error).__name__}): run `{program} config check`")
-    if info["running"] and info["installed"]:
-        info.update(cluster_view(module, program))
+            module.fail_json(msg=f"{config_dir} is invalid ({type(error).__name__}): run `baton config check`")
+    elif module.params["listen"]:
+        check_address(module, module.params["listen"].strip("[]"))
     module.exit_json(changed=False, **info)
 
 

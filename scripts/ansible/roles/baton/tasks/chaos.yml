@@ -5,14 +5,18 @@
     fail_msg: This playbook kills nodes and spends funds. It runs only if the inventory sets baton_test_cluster=true.
     quiet: true
 
-- name: Check that all machines take part
+- name: Leave out the replicas
+  ansible.builtin.meta: end_host
+  when: baton_machine.replica
+
+- name: Check that all members take part
   ansible.builtin.assert:
-    that: ansible_play_hosts | length == groups.baton | length and groups.baton | length >= 3
-    fail_msg: The chaos tests need all machines of the inventory, and at least three. Do not use --limit.
+    that: baton_members is subset(ansible_play_hosts) and baton_members | length >= 3
+    fail_msg: The chaos tests need all members of the inventory, and at least three. Do not use --limit.
     quiet: true
 
 - name: Inspect the machine
-  baton_info: {program: "{{ baton_program }}"}
+  baton_info:
   register: baton_node
 
 # This protects a production machine whose address has ended up in the inventory of a test cluster.
@@ -20,18 +24,34 @@
   ansible.builtin.assert:
     that:
       - baton_node.id == baton_machine.id
-      - baton_node.chain == (lookup('file', baton_secrets_dir ~ '/genesis.json') | from_json).processor.public_key
-    fail_msg: "{{ inventory_hostname }} does not run {{ baton_machine.id }} of the chain in {{ baton_secrets_dir }}."
+      - baton_node.chain == (lookup('file', baton_genesis_file) | from_json).processor.public_key
+    fail_msg: "{{ inventory_hostname }} does not run {{ baton_machine.id }} of the chain in {{ baton_genesis_file }}."
     quiet: true
+
+- name: List the application's messages
+  ansible.builtin.command: baton tx --help
+  register: baton_messages
+  changed_when: false
+  check_mode: false
+  run_once: true
+
+- name: Check that the application supports transfers
+  ansible.builtin.assert:
+    that: baton_messages.stdout is search('^ +transfer ', multiline=true)
+    fail_msg: >-
+      This application has no transfer message. chaos.yml supports only the built-in ledger and applications that
+      include chain.Transfers(). To test your own messages under faults, see TESTING.md.
+    quiet: true
+  run_once: true
 
 - name: Check that nftables is installed and the node is healthy, and read its ports
   ansible.builtin.shell:
     cmd: |
       set -e
       nft --version >&2
-      {{ baton_program }} check --voter {{ baton_node.id }} --wait {{ baton_wait }} >&2
-      {{ baton_program }} config get raftify.bind_port
-      peer=$({{ baton_program }} config get peer.listen)
+      baton check --voter {{ baton_node.id }} --wait {{ baton_wait }} >&2
+      baton config get raftify.bind_port
+      peer=$(baton config get peer.listen)
       echo "${peer##*:}"
   register: baton_chaos_ports
   changed_when: false
@@ -41,7 +61,7 @@
   when: not ansible_check_mode
   vars:
     baton_chaos_marks: "{{ baton_chaos_dir.path }}/marks"
-    baton_chaos_minority: "{{ (groups.baton | length - 1) // 2 }}"
+    baton_chaos_minority: "{{ (baton_members | length - 1) // 2 }}"
   block:
     - name: Create a directory for the marks file
       ansible.builtin.tempfile: {state: directory, prefix: baton-chaos.}
@@ -55,9 +75,9 @@
         argv:
           - "{{ baton_chaos_program }}"
           - external
-          - --api={{ baton_machines.values() | map(attribute='api') | map('regex_replace', '^', 'https://') | join(',') }}
-          - --ca={{ baton_chaos_ca }}
-          - --token-file={{ baton_secrets_dir }}/tokens/{{ baton_chaos_token }}.token
+          - --api={{ baton_members | map('extract', baton_machines, 'api') | map('regex_replace', '^', 'https://') | join(',') }}
+          - --ca={{ baton_ca_file }}
+          - --token-file={{ baton_chaos_token_file }}
           - --key={{ baton_chaos_key }}
           - --rate={{ baton_chaos_rate }}
           - --marks={{ baton_chaos_marks }}
@@ -86,7 +106,7 @@
       loop:
         - {name: kill the leader, cut: 0, leader: true}
         - {name: isolate the leader, cut: 1, leader: true}
-        - name: split {{ baton_chaos_minority }}+{{ groups.baton | length - baton_chaos_minority | int }}
+        - name: split {{ baton_chaos_minority }}+{{ baton_members | length - baton_chaos_minority | int }}
           cut: "{{ baton_chaos_minority }}"
           leader: "{{ baton_chaos_minority | int > 1 }}"
       loop_control: {loop_var: baton_fault, label: "{{ baton_fault.name }}"}

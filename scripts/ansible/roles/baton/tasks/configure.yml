@@ -1,10 +1,12 @@
 ---
+# Applies the inventory to one node, and restarts the node if necessary. The play must have `serial: 1`.
 - name: Issue a certificate if the node lacks a valid one
   baton_certificate:
-    path: "{{ baton_secrets_dir }}"
+    ca: "{{ baton_ca_file }}"
+    ca_key: "{{ baton_secrets_dir }}/ca.key"
     name: "{{ baton_machine.id }}"
     address: "{{ baton_machine.address }}"
-    current: "{{ baton_node.certificate }}"
+    current: "{{ baton_issued.certificate | default(baton_node.certificate) }}"
   register: baton_issued
   failed_when: false
   no_log: true
@@ -17,64 +19,35 @@
     msg: "{{ baton_issued.msg }}"
   when: baton_issued.msg is defined
 
-- name: Install the certificate
-  ansible.builtin.copy:
-    content: "{{ baton_issued[item.field] }}"
-    dest: "{{ baton_config_dir }}/{{ item.file }}"
-    mode: "{{ item.mode }}"
-  loop:
-    - {field: key, file: keys/key.pem, mode: "0600"}
-    - {field: certificate, file: cert.pem, mode: "0644"}
+- name: Read the key files
+  ansible.builtin.slurp: {src: "{{ item }}"}
+  loop: "{{ baton_key_files | list }}"
+  register: baton_key_contents
   no_log: true
-  diff: false
-  when: baton_issued.certificate is defined
+  delegate_to: localhost
+  become: false
 
-- name: Install the hashes of the tokens
-  ansible.builtin.copy:
-    content: "{{ baton_cluster.hashes }}"
-    dest: "{{ baton_config_dir }}/tokens"
-    mode: "0644"
+- name: Install the certificate and the key files
+  baton_files:
+    files: "{{ baton_node_files | to_json }}"
+    restart_for: [ca.pem, "{{ baton_ca_drop_in }}"]
+  register: baton_written
 
-- name: Install further key files
-  ansible.builtin.copy:
-    src: "{{ item }}"
-    dest: "{{ baton_config_dir }}/keys/"
-    owner: "{{ baton_program }}"
-    group: "{{ baton_program }}"
-    mode: "0600"
-  loop: "{{ baton_key_files }}"
-  diff: false
-
-# A value may be a secret, so only baton's own output is shown. In check mode, the files that the settings refer to
-# may not exist yet, hence --force.
 - name: Apply the settings
-  ansible.builtin.command:
-    argv: >-
-      {{ [baton_program, 'config', 'set', '--json'] + (['--dry-run', '--force'] if ansible_check_mode else [])
-         + ['--'] + baton_setting_args }}
+  baton_config:
+    settings: "{{ baton_role_settings | combine(baton_settings) | to_json }}"
+    reserved: "{{ baton_reserved_settings }}"
   register: baton_set
-  check_mode: false
-  changed_when: false
-  failed_when: false
-  no_log: true
 
-- name: Report the changed settings
+- name: Report the changed settings # noqa: no-handler (the report must precede the restart)
   ansible.builtin.debug:
-    msg: "{{ baton_set.stderr or baton_set.stdout | from_json }}"
-  changed_when: baton_set.rc == 0
-  failed_when: baton_set.rc != 0
-  when: baton_set.rc != 0 or (baton_set.stdout | from_json).get('changed') | length > 0
+    msg: {changed: "{{ baton_set.settings }}", restart: "{{ baton_set.restart }}"}
+  when: baton_set is changed
 
-# This is not a handler, because the files may have been changed by an earlier run that was interrupted.
-- name: Reload the node
-  ansible.builtin.command: "{{ baton_program }} reload --json"
-  register: baton_reload
-  changed_when: baton_reload.rc == 0 and (baton_reload.stdout | from_json).changed | length > 0
-  when: baton_node.running
-
-- name: Start the node and its backup timer
-  ansible.builtin.systemd:
-    name: "{{ item }}"
-    state: started
-    enabled: true
-  loop: ["{{ baton_program }}.service", "{{ baton_program }}-backup.timer"]
+# This is not a handler, because the files may have been changed by an earlier run that was interrupted. A running node
+# knows whether it needs a restart, except in check mode, where its files have not changed.
+- name: Reload or restart the node, and check it
+  baton_service:
+    restart: "{{ ansible_check_mode and (baton_set.restart + baton_written.restart) | length > 0 }}"
+    verify: "{{ baton_verify | default(true) }}"
+    wait: "{{ baton_wait }}"

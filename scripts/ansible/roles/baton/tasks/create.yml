@@ -15,25 +15,7 @@
 
 - name: Join the cluster
   when: not baton_cluster.bootstrap
-  vars:
-    baton_sponsors: >-
-      {{ baton_others.results | selectattr('has_leader', 'defined') | selectattr('has_leader')
-         | selectattr('chain', '==', baton_cluster.chain) | map(attribute='item') | list }}
   block:
-    - name: Look for a running member
-      baton_info: {program: "{{ baton_program }}"}
-      loop: "{{ groups.baton | reject('==', inventory_hostname) | list }}"
-      delegate_to: "{{ item }}"
-      register: baton_others
-      ignore_unreachable: true
-      any_errors_fatal: false # otherwise an unreachable member ends the play in spite of ignore_unreachable
-
-    - name: Check that the cluster is running
-      ansible.builtin.assert:
-        that: baton_sponsors | length > 0
-        fail_msg: No machine in the inventory reports a leader. See TROUBLESHOOTING.md and RECOVERY.md.
-        quiet: true
-
     # If a later task fails, the next run admits a new key, and this one is forgotten.
     - name: Admit the node and fetch its files
       ansible.builtin.shell:
@@ -41,12 +23,14 @@
           set -eo pipefail
           dir=$(mktemp -d -p /run)
           trap 'rm -rf "$dir"' EXIT
-          {{ baton_program }} member {{ baton_join }} --id {{ baton_machine.id | quote }} \
+          baton member {{ baton_join }} --id {{ baton_machine.id | quote }} \
             --host {{ baton_machine.host | quote }} --out "$dir" >&2
           test -e "$dir/config.json"
+          # The new node inherits the settings of this member, so it also needs their original values.
+          test ! -e /etc/baton/ansible-originals.json || cp -p /etc/baton/ansible-originals.json "$dir"
           tar -C "$dir" -cf - . | base64
         executable: /bin/bash
-      delegate_to: "{{ baton_sponsors | first | default(inventory_hostname) }}"
+      delegate_to: "{{ baton_sponsors | map(attribute='item') | first | default(inventory_hostname) }}"
       throttle: 1
       register: baton_admission
       changed_when: baton_admission.rc == 0
@@ -68,19 +52,14 @@
       base64 -d | tar -C "$dir" -xpf - --no-same-owner --no-overwrite-dir
       mv "$dir"/keys/* keys/
       find "$dir" -maxdepth 1 -type f ! -name config.json -exec mv -t . {} +
-      chgrp {{ baton_program }} "$dir/config.json"
+      chgrp baton "$dir/config.json"
       chmod g+r "$dir/config.json"
       sync -f .
       mv "$dir/config.json" .
+      sync .
     stdin: "{{ (baton_initial_files if baton_cluster.bootstrap else baton_admission).stdout | default('') }}"
-    chdir: "{{ baton_config_dir }}"
+    chdir: /etc/baton
     executable: /bin/bash
   changed_when: true
   no_log: true
   when: not ansible_check_mode
-
-- name: Report the new node in check mode
-  ansible.builtin.debug:
-    msg: "{{ baton_machine.id }} would be set up and started at {{ baton_machine.address }}."
-  changed_when: true
-  when: ansible_check_mode

@@ -1,7 +1,7 @@
 ---
 # Injects baton_fault, checks that it has the intended effect, and waits until the cluster has recovered.
 - name: Find the leader
-  ansible.builtin.command: "{{ baton_program }} status --json"
+  ansible.builtin.command: baton status --json
   register: baton_before
   until: baton_before is succeeded
   retries: 60
@@ -16,7 +16,7 @@
       {{ baton_machines | dict2items | selectattr('value.id', '==', (baton_before.stdout | from_json).leader)
          | map(attribute='key') | list }}
     baton_candidates: >-
-      {{ (baton_leader if baton_fault.leader | bool else []) + groups.baton | reject('in', baton_leader) | list }}
+      {{ (baton_leader if baton_fault.leader | bool else []) + baton_members | reject('in', baton_leader) | list }}
   ansible.builtin.set_fact:
     baton_victims: "{{ baton_candidates[: [baton_fault.cut | int, 1] | max] }}"
 
@@ -30,7 +30,7 @@
 
 # systemd restarts the node by itself.
 - name: Kill the node and its supervisor # noqa: command-instead-of-module (the module cannot send a signal)
-  ansible.builtin.command: systemctl kill --signal=KILL {{ baton_program }}.service
+  ansible.builtin.command: systemctl kill --signal=KILL baton.service
   changed_when: true
   when: inventory_hostname in baton_victims and baton_fault.cut | int == 0
 
@@ -41,8 +41,8 @@
   ansible.builtin.shell:
     cmd: |
       set -eo pipefail
-      ports='{{ groups.baton | map('extract', hostvars, ['baton_chaos_ports', 'stdout_lines']) | flatten | unique | join(', ') }}'
-      addresses=$(getent ahosts {{ groups.baton | reject('in', baton_victims) | map('extract', baton_machines, 'address')
+      ports='{{ baton_members | map('extract', hostvars, ['baton_chaos_ports', 'stdout_lines']) | flatten | unique | join(', ') }}'
+      addresses=$(getent ahosts {{ baton_members | reject('in', baton_victims) | map('extract', baton_machines, 'address')
                                    | map('quote') | join(' ') }} | cut -d ' ' -f 1 | sort -u)
       chain() {
         echo -n "chain $1 { type filter hook $1 priority 0; "
@@ -74,7 +74,7 @@
     baton_view: "{{ baton_during.stdout | default('{}', true) | from_json }}"
     baton_silent: "{{ baton_view.nodes | rejectattr('alive') | map(attribute='id') | list }}"
     baton_victim_ids: "{{ baton_victims | map('extract', baton_machines, 'id') | list }}"
-  ansible.builtin.command: "{{ baton_program }} status --json"
+  ansible.builtin.command: baton status --json
   register: baton_during
   until: baton_during is succeeded
   retries: 60
@@ -84,7 +84,7 @@
     not baton_view.leader | default('')
     or baton_fault.leader | bool and baton_view.term <= (baton_before.stdout | from_json).term
     or baton_fault.cut | int > 0 and (baton_victim_ids is not subset(baton_silent) or baton_view.leader in baton_victim_ids)
-  when: inventory_hostname == groups.baton | reject('in', baton_victims) | first
+  when: inventory_hostname == baton_members | reject('in', baton_victims) | first
 
 - name: Remove the firewall rules # noqa: command-instead-of-module (the module fails if the unit has expired)
   ansible.builtin.command: systemctl stop baton-chaos-firewall.service
@@ -94,5 +94,5 @@
   when: inventory_hostname in baton_victims and baton_fault.cut | int > 0
 
 - name: Wait until every node is a healthy voter again
-  ansible.builtin.command: "{{ baton_program }} check --voter {{ baton_node.id }} --wait {{ baton_wait }}"
+  ansible.builtin.command: baton check --voter {{ baton_node.id }} --wait {{ baton_wait }}
   changed_when: false

@@ -7,10 +7,25 @@
   register: baton_copy
   diff: false
 
-# The apt module would first have to download python3-apt.
+# The apt module would first have to download python3-apt. The version check catches a workstation's outdated package.
 - name: Install the package
-  ansible.builtin.command:
-    argv: [dpkg, --install, --skip-same-version, "{{ baton_cached_package }}"]
+  ansible.builtin.shell:
+    cmd: |
+      set -eo pipefail
+      deb={{ baton_cached_package }} source={{ baton_package | quote }} current={{ baton_current_version | quote }}
+      version=$(dpkg-deb --field $deb Version)
+      if ! {{ baton_allow_downgrade | bool | lower }} && dpkg --compare-versions "$version" lt "$current"; then
+        echo "$source has version $version, but the cluster runs $current." \
+          "If you intend to downgrade, add -e baton_allow_downgrade=true." >&2
+        exit 1
+      fi
+      dpkg --install --skip-same-version $deb
+      sync --file-system /usr/bin /etc /var/lib/dpkg
+      if ! dpkg-deb --info $deb md5sums | grep 'usr/bin/baton$' | (cd / && md5sum --check --status); then
+        echo "A different binary is already installed as version $version. Build $source with a higher VERSION." >&2
+        exit 1
+      fi
+    executable: /bin/bash
   environment: {LC_ALL: C}
   register: baton_dpkg
   changed_when: "'Setting up' in baton_dpkg.stdout"

@@ -7,4 +7,4 @@
       exit 1
   changed_when: false
   check_mode: false
-  when: baton_backup_to is abs and not (ansible_check_mode and baton_cluster.bootstrap)
+  when: baton_backup_to is abs and not baton_machine.replica and not (ansible_check_mode and baton_cluster.bootstrap)

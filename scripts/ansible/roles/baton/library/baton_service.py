@@ -1,0 +1,145 @@
+"""Makes a node run with its current files: starts it, or reloads it and restarts it if that is not enough.
+
+With `restart`, a running node restarts in any case. With `verify`, the module then waits until the node is healthy.
+`wait` is the timeout of each wait, such as 5m.
+"""
+
+import http.client
+import json
+import re
+import ssl
+import time
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible.module_utils.baton import (RESTART_REQUIRED, UNVERIFIED, is_active, is_replica, read_config, read_status,
+                                        run, write_files)
+
+
+def seconds(duration):
+    units = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
+    return sum(float(number) * units[unit] for number, unit in re.findall(r"([\d.]+)(ms|s|m|h)", duration))
+
+
+class Service:
+    def __init__(self, module):
+        config = read_config()
+        self.module = module
+        self.wait = module.params["wait"]
+        self.id = config["id"]
+        self.replica = is_replica(config)
+        self.actions = []
+
+    def run(self, *args):
+        return run(self.module, *args)
+
+    def succeeds(self, *args):
+        return self.module.run_command(list(args))[0] == 0
+
+    def reload(self):
+        """Reloads the node, and returns whether it also needs a restart."""
+        status, own = read_status(self.module)
+        if "id" not in status and not self.module.params["verify"]:
+            return UNVERIFIED.exists()  # otherwise the supervisor restarts a failed worker with the current config
+        pending = own.get("pending_restart", [])
+        if not self.module.check_mode:
+            result = json.loads(self.run("baton", "reload", "--json"))
+            self.actions += ["reloaded " + key for key in result["changed"]]
+            pending = result["restart"]
+        pid = self.run("systemctl", "show", "--value", "--property=MainPID", "baton.service")
+        upgraded = self.run("readlink", f"/proc/{pid}/exe").endswith(" (deleted)")
+        return bool(pending) or upgraded or RESTART_REQUIRED.exists()
+
+    def is_broken(self):
+        """Returns whether the node has never recovered from its last restart by the role.
+
+        Such a node may be unable to reach the cluster, so it cannot ask whether it may stop. Any other running node
+        must ask, even if it is unhealthy, because it may hold data that exists nowhere else.
+        """
+        return UNVERIFIED.exists() and not self.succeeds("baton", "check", "--voter", self.id, "--wait", "10s")
+
+    def start(self, running):
+        self.actions.append("restarted" if running else "started")
+        if self.module.check_mode:
+            return
+        if running and not self.replica and not self.is_broken():
+            self.run("baton", "config", "check")
+            self.run("baton", "check", "--stop", self.id, "--wait", self.wait)
+        else:
+            self.run("baton", "config", "check", "--local")
+        write_files([(UNVERIFIED, b"", 0o644, None)])
+        if RESTART_REQUIRED.exists():
+            self.run("systemctl", "daemon-reload")
+        since = f"--since=@{int(time.time())}"
+        # `start` does not interrupt a node that is still migrating its data.
+        verb = "restart" if running or self.module.params["restart"] else "start"
+        if not self.succeeds("systemctl", verb, "baton.service"):
+            log = self.run("journalctl", "--unit=baton.service", since, "--lines=15", "--output=cat")
+            self.module.fail_json(msg=f"{self.id} does not start. Correct or revert the change, and run the playbook "
+                                  "again.", log=log.splitlines(), changed=True)
+        RESTART_REQUIRED.unlink(missing_ok=True)
+
+    def enable(self):
+        for unit in ["baton.service"] + ([] if self.replica else ["baton-backup.timer"]):
+            if not (self.succeeds("systemctl", "is-enabled", unit) and is_active(self.module, unit)):
+                self.actions.append("enabled " + unit)
+                if not self.module.check_mode:
+                    self.run("systemctl", "enable", "--now", unit)
+                    self.run("sync", "--file-system", "/etc/systemd/system")
+
+    def is_ready(self):
+        """Returns whether /readyz succeeds. The request is local and carries no secret, so any certificate will do."""
+        api = json.loads(self.run("baton", "config", "get", "api"))
+        address = re.sub(r"^(0\.0\.0\.0|\[::\])?:", "localhost:", api["listen"])
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        connection = (http.client.HTTPSConnection(address, timeout=10, context=context) if api["tls_cert"]
+                      else http.client.HTTPConnection(address, timeout=10))
+        try:
+            connection.request("GET", "/readyz")
+            return connection.getresponse().status == 200
+        except (OSError, http.client.HTTPException):
+            return False
+        finally:
+            connection.close()
+
+    def await_replica(self):
+        """Waits until the replica is ready and has caught up. /readyz alone tolerates a few missing blocks."""
+        deadline, target = time.monotonic() + seconds(self.wait), None
+        while True:
+            status, _ = read_status(self.module)
+            if status.get("leader") and status["nodes"]:
+                if target is None:
+                    target = max(node.get("height", 0) for node in status["nodes"])
+                if status["height"] >= target and self.is_ready():
+                    return
+            if time.monotonic() > deadline:
+                self.module.fail_json(msg=f"The replica {self.id} has not caught up after {self.wait}.",
+                                      verdict=status.get("verdict"))
+            time.sleep(1)
+
+    def verify(self, has_left):
+        if self.replica:
+            self.await_replica()
+        elif not has_left:
+            self.run("baton", "check", "--voter", self.id, "--wait", self.wait)
+        UNVERIFIED.unlink(missing_ok=True)
+
+
+def main():
+    module = AnsibleModule({
+        "restart": {"type": "bool", "default": False},
+        "verify": {"type": "bool", "default": True},
+        "wait": {"required": True},
+    }, supports_check_mode=True)
+    service, running = Service(module), is_active(module)
+    has_left = running and read_status(module)[1].get("held", False)
+    if not running or module.params["restart"] or service.reload():
+        service.start(running)
+    service.enable()
+    if module.params["verify"] and not module.check_mode:
+        service.verify(has_left)
+    module.exit_json(changed=bool(service.actions), actions=service.actions)
+
+
+if __name__ == "__main__":
+    main()
