@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"reflect"
 	"slices"
@@ -40,7 +39,8 @@ func (c *cluster) newRestoreScenario(f *Fault) *restoreScenario {
 }
 
 // restoreAll backs up the cluster while its processor key, application version and leader change. It then destroys all
-// machines under load and restores the cluster from the backup.
+// machines under load and restores the cluster to a random point in the backup. Half of the restored clusters are then
+// lost and restored again.
 //
 // If f.Force is low, the nodes prune blocks and the first backup is taken late. If f.Force is very low or high, the
 // cluster also loses a majority and recovers before the restore.
@@ -82,19 +82,32 @@ func (c *cluster) restoreAll(f *Fault, m, other *machine) {
 		d.mark(5)
 		c.await("the backup is ahead of "+other.id, func() bool { return d.savedFrom(math.MaxInt64) })
 	}
-	d.mark(5)
-	<-time.After(between(d.rng, 0, backupEvery))
-	for _, m := range c.machines {
-		m.kill(true)
-	}
-	stopTimers()
-	c.endLoad()
+	d.destroy(stopTimers)
 	if oldSurvivor {
 		d.preferBackupTo(other)
 	}
-	if err := d.restore(); err != nil {
+	err := d.restore()
+	if err == nil && d.rng.IntN(2) == 0 {
+		stopTimers = c.startTimers(d.store)
+		d.mark(5)
+		c.await("the restored cluster has a backup", func() bool { return d.savedFrom(math.MaxInt64) })
+		d.destroy(stopTimers)
+		err = d.restore()
+	}
+	if err != nil {
 		c.problem("F7: %v", err)
 	}
+}
+
+// destroy kills all machines under load, at a random moment between two backups.
+func (d *restoreScenario) destroy(stopTimers func()) {
+	d.mark(5)
+	<-time.After(between(d.rng, 0, backupEvery))
+	for _, m := range d.machines {
+		m.kill(true)
+	}
+	stopTimers()
+	d.endLoad()
 }
 
 // preferBackupTo checks that `recover show` and `recover start` both direct the operator to the backup when it is more
@@ -210,34 +223,27 @@ func (d *restoreScenario) savedFrom(height block.Height) bool {
 	return err == nil && hasBlocks && newest.Height >= d.receipts[len(d.receipts)-1].Height
 }
 
-// restore forms a cluster of new machines from a state in the backup store (usually the latest), and then imports the
-// older blocks.
+// restore forms a cluster of new machines from the backup store, and then imports the older blocks.
 func (d *restoreScenario) restore() error {
 	ctx := context.Background()
-	survey, err := backup.NewSurvey(ctx, d.store, d.store.key.Source)
-	if err != nil {
-		return err
-	}
-	state, revoked, err := d.openState(ctx, survey)
-	if err != nil {
-		return err
-	}
-	defer state.Close() //nolint:errcheck // only read from
-	saved := state.Block.Header.Height
-	d.logf("the operator restores %s", state.Name)
 	first := d.machines[0]
 	d.archives[first] = &bytes.Buffer{}
-	if _, err := io.Copy(d.archives[first], state.Archive); err != nil {
+	r, err := d.restoreRandomPoint(ctx, d.archives[first])
+	if err == nil {
+		err = d.markUndone(ctx, r)
+	}
+	if err != nil {
 		return err
 	}
-	d.origin = &state.Origin
-	d.writeFiles(state)
+	saved := r.Block.Header.Height
+	d.origin = &r.Origin
+	d.writeFiles(r)
 	for _, m := range d.replicas {
 		d.shutDown(m)
 	}
 	f := d.formCluster(d.machines)
 	if f == nil {
-		return nil
+		return errors.New("the restored machines form no cluster")
 	}
 	if f.Tip.Height < saved {
 		return fmt.Errorf("the restore of block %d ends with block %d", saved, f.Tip.Height)
@@ -245,46 +251,24 @@ func (d *restoreScenario) restore() error {
 	for _, h := range d.histories[:len(d.histories)-1] {
 		h.Lose(f.LostFrom)
 	}
-	if revoked {
+	if r.Revoked {
 		d.rotateUntilDone(first, true, false)
 	}
 	d.beginLoad(d.machines)
-	err = d.importHistory(first, survey, saved)
+	err = d.importHistory(first, saved)
+	d.receipts = slices.DeleteFunc(d.receipts, func(r api.Receipt) bool { return r.Height > saved })
 	d.startReplicas()
 	return err
 }
 
-// openState opens the latest state in the backup store or, at random, an older state. revoked reports whether the
-// older state could only be opened by accepting a revoked key.
-func (d *restoreScenario) openState(
-	ctx context.Context, survey *backup.Survey,
-) (_ *backup.State, revoked bool, _ error) {
-	key := d.store.key
-	name, err := survey.State(survey.Prefixes[len(survey.Prefixes)-1], key)
-	if err != nil {
-		return nil, false, err
-	}
-	older, exist := errors.AsType[*backup.ChoiceError](survey.Others(name, io.EOF))
-	goesBack := exist && d.rng.IntN(3) == 0
-	if goesBack {
-		name = oneOf(d.rng, older.Choices...).Name
-	}
-	trust := backup.Trust{Key: key, Apps: d.apps()}
-	state, err := survey.Open(ctx, name, trust)
-	if trust.AcceptRevoked = goesBack && errors.Is(err, backup.ErrRevoked); trust.AcceptRevoked {
-		state, err = survey.Open(ctx, name, trust)
-	}
-	return state, trust.AcceptRevoked, err
-}
-
 // writeFiles wipes every machine and gives it the configuration and keys that `restore` would write.
-func (d *restoreScenario) writeFiles(state *backup.State) {
+func (d *restoreScenario) writeFiles(r *backup.Restore) {
 	for _, m := range d.machines {
 		d.fates[m] = replaced
 		m.wipe()
 		*m.config = d.withNewKey(*m.config)
-		m.config.ProcessorKey = state.Signer
-		m.config.ProcessorKeyFrom = max(state.SignerFrom, 1)
+		m.config.ProcessorKey = r.Signer
+		m.config.ProcessorKeyFrom = max(r.SignerFrom, 1)
 		m.config.Retention = settings.Retention{} // the final checks need the whole chain
 		m.config.BackedUp = false
 	}
@@ -309,7 +293,7 @@ func (d *restoreScenario) checkMissingEvents(ctx context.Context, m *machine, sa
 }
 
 // importHistory feeds the old blocks to one node, and waits until every node has every receipt up to the saved height.
-func (d *restoreScenario) importHistory(first *machine, survey *backup.Survey, saved block.Height) error {
+func (d *restoreScenario) importHistory(first *machine, saved block.Height) error {
 	ctx := context.Background()
 	d.await("all machines vote after the restore", d.whole)
 	// Import on the first node, as the guide says. Another node may have installed a later snapshot, in which case it
@@ -319,7 +303,8 @@ func (d *restoreScenario) importHistory(first *machine, survey *backup.Survey, s
 		return err
 	}
 	var imported api.ImportedHistory
-	for _, prefix := range slices.Backward(survey.Prefixes) {
+	survey := backup.EmptySurvey(d.store)
+	for _, prefix := range slices.Backward(d.store.prefixes()) {
 		var history bytes.Buffer
 		err := survey.WriteHistory(ctx, &history, prefix, d.store.key)
 		if err != nil || len(survey.Faults) > 0 {

@@ -83,12 +83,10 @@ func (s *site) openState() *backup.State {
 	key := backup.Key(file)
 	survey, err := backup.NewSurvey(s.t.Context(), s.openStore(), key.Source)
 	s.must(err)
-	name, err := survey.State("", key)
+	r, err := survey.PlanRestore(s.t.Context(), backup.RestoreOptions{Trust: backup.Trust{Key: key, Apps: s.program.Apps}})
 	s.must(err)
-	state, err := survey.Open(s.t.Context(), name, backup.Trust{Key: key, Apps: s.program.Apps})
-	s.must(err)
-	s.t.Cleanup(func() { s.must(state.Close()) })
-	return state
+	s.must(r.Close())
+	return r.Latest
 }
 
 // importCommand returns the command that imports the output of `backup blocks` into the first node.
@@ -133,7 +131,7 @@ func TestBackupIsKilledAtEachFile(t *testing.T) {
 	node.Binary = &s.program.Binary
 	node.ConfigFile = s.file(0, "config.json")
 	node.Timeout = time.Minute
-	for written, want := range []string{"block 1,", "block 1,", "block 4,"} {
+	for written, want := range []string{"block 1,", "block 3,", "block 4,"} {
 		s.pay()
 		var job backup.Job
 		s.must(node.prepare(&job))
@@ -249,7 +247,8 @@ func TestBackupWithBadFiles(t *testing.T) {
 
 	// A segment whose content does not match its name does not hide the valid segments.
 	s.put(path.Dir(segments[1])+"/000000000001-000000000009-thief", []byte("junk"))
-	clitest.MustHave(t, s.fails(s.verify()...), "thief", "the blocks from 1 on")
+	clitest.MustHave(t, s.fails(s.verify()...), "thief", "--to 4")
+	clitest.MustHave(t, s.fails(append(s.verify(), "--to", "4")...), "thief", "the blocks from 1 on")
 
 	// The backup key determines which chain is restored.
 	stranger := newSite(t, 1)

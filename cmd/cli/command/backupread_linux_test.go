@@ -95,7 +95,7 @@ func TestBackupReadErrorIsNotCorruption(t *testing.T) {
 		"head of any state":  {busyBucket{failOpen: oldest, after: 20}, [][]string{s.verify(), restore()}},
 		"start of the state": {busyBucket{failOpen: highest}, [][]string{s.verify(), restore()}},
 		"end of the state":   {busyBucket{failOpen: highest, after: size - 1}, [][]string{s.verify(), restore()}},
-		"start of a segment": {busyBucket{failOpen: segment}, [][]string{s.verify(), blocks}},
+		"start of a segment": {busyBucket{failOpen: segment}, [][]string{s.verify(), blocks, restore("--from", s.store+"/"+oldest)}},
 		"rest of a segment":  {busyBucket{failOpen: segment, after: 300}, [][]string{s.verify(), blocks}},
 	} {
 		use(c.bucket)
@@ -135,7 +135,7 @@ func TestRestoreOfAnIncompleteCopy(t *testing.T) {
 
 	s.must(s.openStore().Delete(t.Context(), segments[2]))
 	clitest.MustHave(t, s.fails(restore(prefix)...), "lacks block 3", highest+"  block 3", older+"  block 2")
-	clitest.MustHave(t, s.good(restore(older)...), "lists files for 1 to 2")
+	clitest.MustHave(t, s.good(append(restore(prefix), "--to", "2")...), "lists files for 1 to 2")
 	out := s.good(restore(highest)...)
 	if !strings.Contains(out, "Older blocks are missing") || strings.Contains(out, "lists files") {
 		t.Errorf("restore promises blocks that the store lacks:\n%s", out)

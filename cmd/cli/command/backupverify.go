@@ -14,17 +14,16 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/recovery"
-	"github.com/baton-ha/baton/node/chain"
 )
 
 func newBackupVerifyCmd(p *Program) *cobra.Command {
-	f := restoreFlags{hosts: []string{"127.0.0.1"}}
+	f := restoreFlags{hosts: []string{"127.0.0.1"}, verifying: true}
 	cmd := &cobra.Command{
 		Use: "verify --from STORE --key FILE", Short: "Check that a backup can be restored", Args: cobra.NoArgs,
-		Long: "verify tests a restore. It restores the state with the greatest height into a private directory in\n" +
-			"$TMPDIR, opens the files as a starting node would, and then deletes them. It also checks the hash\n" +
-			"chain of all older blocks and events, and fails with the file's name if one is corrupt or missing.\n" +
-			"It does not contact any node or sign anything.\n\n" + storeHelp,
+		Long: "verify tests a restore. It restores the latest state into a private directory in $TMPDIR, replays\n" +
+			"the saved blocks above it, opens the files as a starting node would, and then deletes them. It also\n" +
+			"checks the hash chain of all older blocks and events, and fails with the file's name if one is\n" +
+			"corrupt or missing. It does not contact any node or sign anything.\n\n" + targetHelp + storeHelp,
 		Example: "  baton backup verify --from /mnt/backup/mychain --key backup.key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			// Clean up on SIGHUP too, so that closing the terminal does not leave the processor key in $TMPDIR.
@@ -34,7 +33,7 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 				cmd.SetContext(ctx)
 			}
 			return f.read(cmd, func() error {
-				v, err := f.verify(cmd.Context())
+				v, err := f.verify(cmd)
 				if err != nil {
 					return err
 				}
@@ -43,7 +42,8 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 						"`%s backup --recheck` on every node. The backup in %s can be restored, and contains %v",
 						p.Program, v.Location, v.Backup)
 				}
-				return output.Result(cmd, f.asJSON, v, "%s", v.text(v.String()))
+				return output.Result(cmd, f.asJSON, v, "%s%s", v.text(v.String()),
+					output.Lines("Note: ", v.restore.Notes))
 			})
 		},
 	}
@@ -53,21 +53,16 @@ func newBackupVerifyCmd(p *Program) *cobra.Command {
 
 // verify restores the backup into a temporary directory, checks the hash chain of the older blocks, and opens the
 // restored files as a starting node would.
-func (f *restoreFlags) verify(ctx context.Context) (_ *verifiedState, err error) {
+func (f *restoreFlags) verify(cmd *cobra.Command) (_ *verifiedState, err error) {
 	if f.out, err = os.MkdirTemp("", "verify-"); err != nil { // mode 0700: it will contain the processor keys
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(f.out)) }()
-	res, err := f.write(ctx, func(ctx context.Context, v *verifiedState, installed *chain.State) (err error) {
-		// Override the saved directories, which may belong to a real node on this machine.
-		v.config.DataDir, v.config.MetaDir = "data", ""
-		v.From, err = f.survey.FollowHistory(ctx, v.state, installed, f.key)
-		return err
-	})
+	res, err := f.write(cmd)
 	if err != nil {
 		return nil, err
 	}
-	if err := f.openRestored(ctx, res.Peers[0].ID); err != nil {
+	if err := f.openRestored(cmd.Context(), res.Peers[0].ID); err != nil {
 		return nil, fmt.Errorf("a node restored from %s would not start: %w", res.Backup.Location, err)
 	}
 	return res.Backup, nil

@@ -63,6 +63,19 @@ func (p *Program) listBackups(ctx context.Context, c *config.Config, cfg recover
 	return backup.ListStates(ctx, store, to, cfg.Executor.GenesisSource())
 }
 
+// markUndone records a rollback in a node's backup store, unless further sources have brought the blocks back. The
+// rollback is recorded here because `restore` also runs in rehearsals, and may have only read access to the store.
+func (p *Program) markUndone(ctx context.Context, c *config.Config, o *recovery.Origin, f *recovery.Formation) error {
+	if o == nil || o.Rollback == nil || f.Tip.Height >= o.Rollback.From || c.Backup.To == "" {
+		return nil
+	}
+	store, err := p.openStore(c.Backup.To, c)
+	if err != nil {
+		return err
+	}
+	return backup.MarkUndone(ctx, store, o.Rollback)
+}
+
 // uncheckedStore is the warning that precedes [recovery.Backups.Error].
 const uncheckedStore = "the backup store could not be checked, and may contain more blocks than the disks: "
 
@@ -97,8 +110,8 @@ func newRecoverShowCmd(p *Program) *cobra.Command {
 		Use: "show", Short: "List the surviving copies of the chain, and recommend the best", Args: cobra.NoArgs,
 		Long: "show prints the final height, durable height and term of a node or replica, and whether its data\n" +
 			"directory can be trusted. It works whether or not the node is running, and changes nothing.\n\n" +
-			"On a processor, show also queries every address that the node knows, and lists the states with the\n" +
-			"greatest heights in backup.to. If no node has a leader, it prints the command that recovers from\n" +
+			"On a processor, show also queries every address that the node knows, and lists the last saved block\n" +
+			"of each prefix in backup.to. If no node has a leader, it prints the command that recovers from\n" +
 			"the best copy. If nodes of a second cluster of this chain respond, it lists the transactions that\n" +
 			"exist in only one of the clusters.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -171,7 +184,14 @@ func overviewText(o *recovery.Overview) string {
 		}
 	}
 	for _, s := range o.Backups.States {
-		fmt.Fprintf(&b, "%s  backup: block %d, saved %s\n", s.Location, s.Height, s.Time.UTC().Format(time.RFC3339))
+		fmt.Fprintf(&b, "%s  backup: blocks up to %d", s.Location, s.LastBlock)
+		if s.UndoneFrom != 0 {
+			fmt.Fprintf(&b, ", undone from %d on", s.UndoneFrom)
+		}
+		if s.Height != 0 {
+			fmt.Fprintf(&b, ", state saved %s", s.Time.UTC().Format(time.RFC3339))
+		}
+		b.WriteString("\n")
 	}
 	if o.Backups.Error != "" {
 		fmt.Fprintf(&b, "\nWarning: %s%s\n", uncheckedStore, oneLine(errors.New(o.Backups.Error)))
@@ -190,15 +210,10 @@ func (p *Program) bestCopyText(o *recovery.Overview, chainID string) string {
 	if best == nil {
 		return ""
 	}
-	var notes strings.Builder
-	for _, s := range best.Unrestorable {
-		notes.WriteString("\n" + s.UnrestorableText())
-	}
-	text := notes.String()
 	if best.State != nil {
-		text += fmt.Sprintf("\nThe best copy is the backup of block %d. If no better disk can be brought back, stop "+
-			"all old nodes,\nand follow BACKUP.md with:\n  %s restore --from %s --key FILE --hosts HOSTS --out DIR\n",
-			best.State.Height, p.Program, shellquote.Word(best.State.Prefix))
+		text := fmt.Sprintf("\nThe best copy is the backup of block %d. If no better disk can be brought back, stop "+
+			"all old nodes,\nand follow BACKUP.md with:\n  %s restore %s --key FILE --hosts HOSTS --out DIR\n",
+			best.State.Restorable(), p.Program, best.State.RestoreFlags())
 		if best.AddDisk {
 			text += fmt.Sprintf("%s has later blocks that are not known to be final. To keep them, pass its data "+
 				"directory to\n`recover start --restored` with --from.\n", best.Node)
@@ -210,7 +225,7 @@ func (p *Program) bestCopyText(o *recovery.Overview, chainID string) string {
 		lost = " --lost " + shellquote.Word(strings.Join(o.Silent, ","))
 		condition = "If the nodes that do not respond are permanently lost"
 	}
-	return text + fmt.Sprintf("\nThe best copy is the disk of %s. %s, stop %[1]s and run there:\n"+
+	return fmt.Sprintf("\nThe best copy is the disk of %s. %s, stop %[1]s and run there:\n"+
 		"  %[3]s recover start --chain-id %s%s\n", best.Node, condition, p.Program, chainID, lost)
 }
 
@@ -263,8 +278,8 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			"other surviving nodes running: every member must either respond or be listed in --lost. start\n" +
 			"refuses if they have a leader or could elect one, or if another node has a better copy of the\n" +
 			"chain. It cannot see machines behind a network partition, so switch those off first.\n\n" +
-			"start also refuses if backup.to contains a state with a greater height, or a state from a later\n" +
-			"recovery. If the store cannot be read, start prints a warning and continues.\n\n" +
+			"start also refuses if backup.to contains later blocks or a state from a later recovery, or marks\n" +
+			"this node's blocks as undone. If the store cannot be read, start prints a warning and continues.\n\n" +
 			"The nodes that responded are invited to the new cluster. They must join with an empty data\n" +
 			"directory, so run `baton reinit` on any that still have the old data. Add new machines with `baton\n" +
 			"member add`. Clients must wait until three voters have the chain; until then, `baton status` shows\n" +
@@ -313,6 +328,10 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := p.markUndone(cmd.Context(), files.Config, o.Origin, formation); err != nil {
+				p.warn(cmd, []string{"the undone blocks could not be marked in the backup store, so another restore " +
+					"would bring them back until this cluster has made a backup: " + oneLine(err)})
+			}
 			return output.Result(cmd, asJSON, formation, "%sThis report is in %s.\n"+
 				"Start this node now. `%s status` then shows which machines must join before clients are "+
 				"served.\n%s", formation, cfg.ReportFile(), p.Program, keepSourcesText(o.Sources))
@@ -324,7 +343,7 @@ func newRecoverStartCmd(p *Program) *cobra.Command {
 	cmd.Flags().StringArrayVar(&from, "from", nil,
 		"data directory or export file to take more blocks from; may be repeated")
 	cmd.Flags().StringSliceVar(&force, "force", nil,
-		"safety checks to override, as named in their error messages: listener, key, stale, tail")
+		"safety checks to override, as named in their error messages: listener, key, stale, tail, undone")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
 }
@@ -343,10 +362,12 @@ func keepSourcesText(sources []recovery.Source) (text string) {
 
 // parseForce parses the --force values of `recover start`.
 func parseForce(names []string) (f recovery.Force, err error) {
-	switches := map[string]*bool{"listener": &f.Listener, "key": &f.Key, "stale": &f.Stale, "tail": &f.Tail}
+	switches := map[string]*bool{
+		"listener": &f.Listener, "key": &f.Key, "stale": &f.Stale, "tail": &f.Tail, "undone": &f.Undone,
+	}
 	for _, name := range names {
 		if switches[name] == nil {
-			return f, fmt.Errorf("--force is %.32q: want listener, key, stale or tail", name)
+			return f, fmt.Errorf("--force is %.32q: want listener, key, stale, tail or undone", name)
 		}
 		*switches[name] = true
 	}

@@ -87,8 +87,8 @@ func TestRestoreContinuesFromALaterState(t *testing.T) {
 	clitest.MustHave(t, s.good(next.on(0, "block import --in "+history)...), "all blocks and receipts")
 }
 
-// Blocks above the highest state cannot be restored, so a recovery reports them and continues.
-func TestRecoveryReportsBlocksAboveTheSavedState(t *testing.T) {
+// A restore would replay the blocks above the highest state, so a recovery must not discard them.
+func TestRecoveryCountsBlocksAboveTheSavedState(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -98,9 +98,8 @@ func TestRecoveryReportsBlocksAboveTheSavedState(t *testing.T) {
 	prefix, _, _ := strings.Cut(s.backUp(0).State, "/")
 	s.stop()
 	s.put(prefix+"/blocks/000000000000/000000000002-000000000040-20260101T000000.000Z-node2", []byte("blocks"))
-	for _, command := range []string{"recover show", "recover start --chain-id mine"} {
-		clitest.MustHave(t, s.good(s.on(0, command)...), "blocks up to 40", "cannot be restored")
-	}
+	clitest.MustHave(t, s.good(s.on(0, "recover show")...), "blocks up to 40", "the backup of block 40")
+	clitest.MustHave(t, s.fails(s.on(0, "recover start --chain-id mine")...), "blocks up to 40", "--force stale")
 }
 
 // A higher state must not replace the backup's state if their key rotations show that it belongs to a fork.

@@ -20,7 +20,6 @@ import (
 	"github.com/baton-ha/baton/cmd/cli/internal/output"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/admin/recovery"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/settings"
 	"github.com/baton-ha/baton/raftify/reachable"
 	"github.com/baton-ha/baton/raftify/shellquote"
@@ -45,38 +44,36 @@ func readOrigin(dir string) (*recovery.Origin, error) {
 
 // restoreFlags are the flags of `restore`.
 type restoreFlags struct {
-	stateFlags
-	hosts, force []string
-	out          string
+	replayFlags
+	hosts []string
+	out   string
+	// verifying is set by `backup verify`, which checks the older blocks and contacts no node.
+	verifying bool
 }
 
 func newRestoreCmd(p *Program) *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
-		Use: "restore --from STORE --key FILE --hosts a,b,c --out DIR", Args: cobra.NoArgs,
-		Short: "Restore from a backup after losing all machines",
-		Long: "restore verifies a state saved by `baton backup`, without executing any blocks. It writes a config\n" +
+		Use: "restore --from STORE --key FILE --hosts a,b,c --out DIR [--to HEIGHT|TIME]", Args: cobra.NoArgs,
+		Short: "Restore from a backup after losing all machines, or go back in time",
+		Long: "restore installs a state saved by `baton backup`, and replays the saved blocks above it, verifying\n" +
+			"each signature and state root. This requires the binary that the nodes ran. restore writes a config\n" +
 			"directory DIR/nodeI for each host, with new node keys, and writes the state to DIR/restored. To\n" +
 			"form a cluster from these files, run `baton recover start --restored` on one machine, as BACKUP.md\n" +
 			"describes. Then restore the old blocks with `baton backup blocks`.\n\n" +
 			"restore and recover start both refuse while an old node responds. They cannot see machines behind\n" +
-			"a network partition, so switch those off first. Everything that happened after the backup is lost.\n\n" +
-			storeHelp,
+			"a network partition, so switch those off first. Everything after the last restored block is lost.\n\n" +
+			targetHelp + storeHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if len(f.hosts) == 0 {
 				return errors.New("--hosts is empty: specify the address of each new machine")
-			}
-			for _, name := range f.force {
-				if name != "listener" && name != "key" && name != "unread" {
-					return fmt.Errorf("--force is %.32q: want listener, key or unread", name)
-				}
 			}
 			if err := os.Mkdir(f.out, 0o700); err != nil {
 				return fmt.Errorf("--out: %w; choose a new directory", err)
 			}
 			var res restoreResult
 			err := f.read(cmd, func() (err error) {
-				res, err = f.write(cmd.Context(), f.check)
+				res, err = f.write(cmd)
 				return err
 			})
 			if err != nil {
@@ -89,8 +86,6 @@ func newRestoreCmd(p *Program) *cobra.Command {
 	cmd.Flags().StringSliceVar(&f.hosts, "hosts", nil,
 		"addresses of the new machines, for node1, node2 ... (required)"+natHelp)
 	flagset.RequireString(cmd, &f.out, "out", "directory to create (required)")
-	cmd.Flags().StringSliceVar(&f.force, "force", nil,
-		"safety checks to override, as described in BACKUP.md: listener, key, unread")
 	return cmd
 }
 
@@ -116,10 +111,28 @@ type restoreResult struct {
 	*config.Restored
 }
 
-// write verifies and installs the state, calls check, and writes the restored files to f.out. It writes origin.json
-// last, so that `recover start` cannot use the output of an interrupted run.
-func (f *restoreFlags) write(ctx context.Context, check func(context.Context, *verifiedState, *chain.State) error,
-) (res restoreResult, err error) {
+// write restores the chain, and writes the restored files to f.out. It writes origin.json last, so that `recover start`
+// cannot use the output of an interrupted run.
+func (f *restoreFlags) write(cmd *cobra.Command) (res restoreResult, err error) {
+	ctx := cmd.Context()
+	options, err := f.options(cmd)
+	if err != nil {
+		return res, err
+	}
+	r, err := f.survey.PlanRestore(ctx, options)
+	if err != nil {
+		return res, err
+	}
+	defer r.Close() //nolint:errcheck // only read from
+	if res.Backup, err = f.describe(r); err != nil {
+		return res, err
+	}
+	if f.verifying {
+		// Override the saved directories, which may belong to a real node on this machine.
+		res.Backup.config.DataDir, res.Backup.config.MetaDir = "data", ""
+	} else if err := f.check(ctx, res.Backup); err != nil {
+		return res, err
+	}
 	dir := filepath.Join(f.out, restoredDir)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return res, err
@@ -128,17 +141,14 @@ func (f *restoreFlags) write(ctx context.Context, check func(context.Context, *v
 	if err != nil {
 		return res, err
 	}
-	err = f.install(ctx, f.force, f.out, file, func(v *verifiedState, installed *chain.State) error {
-		res.Backup = v
-		return check(ctx, v, installed)
-	})
+	err = res.Backup.replay(ctx, f.out, file, f.verifying)
 	if err := errors.Join(err, file.Close()); err != nil {
 		return res, err
 	}
 	if res.Restored, err = f.writeNodes(res.Backup); err != nil {
 		return res, err
 	}
-	data, err := json.Marshal(res.Backup.state.Origin)
+	data, err := json.Marshal(r.Origin)
 	if err != nil {
 		return res, err
 	}
@@ -147,13 +157,14 @@ func (f *restoreFlags) write(ctx context.Context, check func(context.Context, *v
 
 // check refuses to restore while a node of the old cluster is still listening. It also sets v.From to the oldest block
 // that the store lists.
-func (f *restoreFlags) check(ctx context.Context, v *verifiedState, _ *chain.State) (err error) {
-	if addr := firstListening(ctx, v.state.Origin.Addresses); addr != "" && !slices.Contains(f.force, "listener") {
+func (f *restoreFlags) check(ctx context.Context, v *verifiedState) (err error) {
+	addr := firstListening(ctx, v.restore.Latest.Origin.Addresses)
+	if addr != "" && !slices.Contains(f.force, "listener") {
 		return fmt.Errorf("an old node is listening at %s: run `recover show` there to see whether its disk or the "+
 			"backup is the better copy; to restore anyway, stop it permanently; use `--force listener` if "+
 			"another process now has that address", addr)
 	}
-	v.From, err = f.survey.ListedFrom(ctx, v.state, f.name == v.state.Name)
+	v.From, err = v.restore.ListedFrom(ctx)
 	return err
 }
 
@@ -162,7 +173,7 @@ func (f *restoreFlags) writeNodes(v *verifiedState) (*config.Restored, error) {
 	c, bundle := v.config, v.bundle
 	// Give the key file a first height of at least 1. Such a key cannot bootstrap a new chain, so the restored nodes
 	// cannot restart the chain from block 0 by accident (PROTOCOL R26).
-	bundle.Processor = config.EncodeProcessorKey(v.state.Signer, max(v.state.SignerFrom, 1))
+	bundle.Processor = config.EncodeProcessorKey(v.restore.Signer, max(v.restore.SignerFrom, 1))
 	c.Backup.Recipient = f.key.Identity.Recipient().String()
 	if c.Sync.Mode != settings.ModeState {
 		bundle.Notes = append(bundle.Notes, fmt.Sprintf("sync.mode was %s, and is now state", c.Sync.Mode))
@@ -182,11 +193,15 @@ func (f *restoreFlags) text(res restoreResult) string {
 	}
 	fmt.Fprintf(&b, "\nLost: all blocks from height %d on, and all changes of keys, tokens and config after the "+
 		"backup.\n", v.Height+1)
+	if v.Height < v.LastSaved {
+		fmt.Fprintf(&b, "This undoes the saved blocks %d to %d. Changes to account keys in those blocks are undone\n"+
+			"too, so a removed key works again until its account removes it again.\n", v.Height+1, v.LastSaved)
+	}
 	if v.From != 1 {
 		b.WriteString("Older blocks are missing from this prefix. The state includes their effects, but their " +
 			"receipts may be lost.\n")
 	}
-	fmt.Fprintf(&b, "If the processor key was rotated after the backup, clients reject the new cluster until you\n"+
+	fmt.Fprintf(&b, "If the processor key was rotated in a lost block, clients reject the new cluster until you\n"+
 		"rotate its processor key using the root key (KEYS.md).\n%s\n"+
 		"Install the package on the new machines, and copy their files. If you reuse an old machine, first move\n"+
 		"its config, data_dir and meta_dir away, because the copy would overwrite its keys.\n",
@@ -206,9 +221,9 @@ func (f *restoreFlags) text(res restoreResult) string {
 	}
 	fmt.Fprintf(&b, "Then run on %s:\n  %s recover start --chain-id %s --restored %s &&\n    %s && rm -r %[4]s\n",
 		hosts[0], p.Name, v.ChainID, restoredDir, start)
-	prefix, _, _ := strings.Cut(v.state.Name, "/")
 	fmt.Fprintf(&b, "Once the cluster serves clients, run this here to restore the old blocks and receipts:\n"+
 		"  %s backup blocks --from %s --key %s | ssh root@%s %[1]s block import --in -\n",
-		p.Name, shellquote.Word(f.location(prefix)), shellquote.Word(f.keyFile), hosts[0])
+		p.Name, shellquote.Word(f.location(v.restore.Prefix)), shellquote.Word(f.keyFileFor(v.restore.Prefix)),
+		hosts[0])
 	return b.String()
 }

@@ -195,7 +195,7 @@ func TestRestoreAfterUpgrades(t *testing.T) {
 	old.stop()
 	for _, hosts := range []int{1, 2} { // a rehearsal uses one host, with no peer to fetch anything from
 		next, restore := old.successor(hosts)
-		clitest.MustHave(t, next.fails(restore...), "the chain runs c")
+		clitest.MustHave(t, next.fails(restore...), "the chain runs c", "install the newer binary")
 		next.program = program("c")
 		next.good(next.verify()...)
 		next.good(restore...)
@@ -432,7 +432,7 @@ func TestRestoreOfAnOlderState(t *testing.T) {
 	second, restore := first.successor(1)
 	states := first.store + "/" + yesterday.Prefix + "/states"
 	clitest.MustHave(t, first.fails(append(restore, "--from", states)...), yesterday.State+"  block 2, saved")
-	second.good(append(restore, "--from", first.store+"/"+yesterday.State)...)
+	second.good(append(restore, "--to", "2")...)
 	second.recoverAll()
 	second.pay()
 	second.wantPaid(3)
@@ -499,7 +499,11 @@ func TestRestoreRefusesAForgedState(t *testing.T) {
 			clitest.MustHave(t, s.fails(restore...), forged.State, "an attacker may have created it")
 			s.good(append(restore, "--force", "key")...)
 			next, restore := s.successor(1)
-			s.good(append(restore, "--from", s.store+"/"+honest.State)...)
+			restore = append(restore, "--from", s.store+"/"+honest.State)
+			if !byRoot { // the attacker's blocks are under the same prefix
+				clitest.MustHave(t, s.fails(restore...), "block 3 is not signed", "--to 2")
+			}
+			s.good(append(restore, "--to", "2")...)
 			clitest.MustHave(t, s.good(next.on(0, "config get backup.recipient")...), s.recipient)
 		})
 	}

@@ -220,6 +220,12 @@ func (im *Importer) read(ctx context.Context, a *Reader) error {
 	return im.flush(ctx)
 }
 
+// Add verifies and executes the block that follows the last imported block. It returns the same errors as Read. The
+// block may not be written to the store until Finish.
+func (im *Importer) Add(ctx context.Context, b block.Final) error {
+	return im.execute(ctx, Entry{Block: b.Block, Signature: b.Signature})
+}
+
 // checkSignature returns an error if the block is not signed by this chain's processor key, or if a recovery has
 // abandoned it (see RefuseLost).
 func (im *Importer) checkSignature(e Entry) error {

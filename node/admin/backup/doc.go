@@ -3,8 +3,9 @@
 //
 // # Guarantees
 //
-//   - A restore installs one complete state snapshot and executes no blocks. It therefore does not depend on the
-//     application's code, or on any other file being intact.
+//   - A restore installs one state and replays the saved blocks above it, verifying each signature and state root. It
+//     stops short of the last saved block only where the operator tells it to. Restoring just a state depends neither
+//     on the application's handlers nor on any other file being intact.
 //   - The cost of a backup run depends on the size of the state and on the number of new blocks, not on the length of
 //     the chain.
 //   - Files are created atomically and never modified. A run can be killed at any point, and concurrent runs need no
@@ -14,6 +15,7 @@
 //
 //	PREFIX/states/HEIGHT-TIME-NODE         a state file: a snapshot of the state at one height
 //	PREFIX/blocks/GROUP/FROM-TO-TIME-NODE  a segment: blocks with their events, from one group of 10,000 heights
+//	PREFIX/undone/HEIGHT                   a marker: a restore has undone the prefix's blocks from this height on
 //
 // TIME is when a state was requested, or the time of a segment's highest block.
 //

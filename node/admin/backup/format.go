@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"filippo.io/age"
@@ -20,7 +21,8 @@ import (
 )
 
 const (
-	magic            = "baton/backup/1\n"
+	magicPrefix      = "baton/backup/"
+	magic            = magicPrefix + "1\n"
 	maxHeadBytes     = 2*block.HashBytes + block.MaxRotations*block.MaxRotationBytes
 	maxManifestBytes = 256 << 20
 )
@@ -112,8 +114,11 @@ func readHead(r io.Reader) (h head, err error) {
 	if _, err := io.ReadFull(r, start[:]); err != nil {
 		return h, damaged(err)
 	}
-	if string(start[:]) != magic {
-		return h, errors.New("file is corrupt, is not a state saved by `backup`, or was written by a newer version")
+	if version, ours := strings.CutPrefix(string(start[:]), magicPrefix); !ours {
+		return h, errors.New("file is corrupt, or is not a state saved by `backup`")
+	} else if string(start[:]) != magic {
+		return h, fmt.Errorf("unknown format version %q: unless the file is corrupt, %w", strings.TrimSpace(version),
+			errOutdated)
 	}
 	section, err := readSection(r, maxHeadBytes)
 	const hash = block.HashBytes

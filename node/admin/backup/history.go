@@ -11,7 +11,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/archive"
-	"github.com/baton-ha/baton/node/chain"
 )
 
 // WriteHistory writes the blocks from all segments under prefix to w, as a single history file (see package archive).
@@ -101,11 +100,13 @@ func (s *Survey) readSegment(ctx context.Context, name string, key Key, each fun
 	return file.explain(err)
 }
 
-// FollowHistory verifies the saved blocks and events below an installed state by following their hash links downwards,
-// as an import after a restore would. It returns the lowest height that it reaches, and records missing segments and
-// segments from a different chain in s.Faults.
-func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.State, key Key) (block.Height, error) {
-	lowest, top := state.Block, st.Height()
+// FollowHistory verifies the saved blocks and events below the restored state by following their hash links downwards,
+// as an import after the restore would. It requires a successful [Restore.Run], whose scratch store is still open. It
+// returns the lowest height that it reaches, and records missing segments and segments from a different chain in the
+// survey's Faults.
+func (r *Restore) FollowHistory(ctx context.Context) (block.Height, error) {
+	s, state, st := r.survey, r.Base, r.state
+	lowest, top := r.Block, st.Height()
 	_, events, err := st.NewestEvents()
 	if err != nil {
 		return 0, err
@@ -113,9 +114,9 @@ func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.Stat
 	prefix := prefixIn(state.Name)
 	unfit := map[string]block.Height{} // segments whose block does not link to lowest
 	seen := top                        // the lowest height found in any segment
-	err = s.readSegments(ctx, prefix, key, func(segment string, b archive.OldBlock) error {
+	follow := func(segment string, b archive.OldBlock) error {
 		switch h := b.Height(); {
-		case b.Precedes(lowest, state.signers):
+		case b.Precedes(lowest, st.Signers()):
 			lowest = b.Block
 		case h+1 == lowest.Header.Height:
 			unfit[segment] = h
@@ -125,9 +126,12 @@ func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.Stat
 			events = b.Events.Previous
 		}
 		return nil
-	})
-	if err != nil {
-		return 0, err // do not report unread segments as missing
+	}
+	for _, src := range r.sources {
+		key, _ := r.keyFor(src.prefix)
+		if err := s.readSegments(ctx, src.prefix, key, follow); err != nil {
+			return 0, err // do not report unread segments as missing
+		}
 	}
 	for segment, h := range unfit {
 		s.fault(segment, fmt.Errorf("block %d in this segment does not link to the state's chain", h))
@@ -147,13 +151,14 @@ func (s *Survey) FollowHistory(ctx context.Context, state *State, st *chain.Stat
 	return from, nil
 }
 
-// ListedFrom returns the start of the contiguous range of saved blocks that ends at the state's height, or 0 if the
+// ListedFrom returns the start of the contiguous range of saved blocks that ends at the base state, or 0 if that
 // state's own block is missing. It looks only at the names of the segments, and does not read them.
 //
 // The store may be an incomplete copy. If it lacks blocks that were present when the state was saved, ListedFrom
-// returns a [*ChoiceError] that lists all states under the prefix. The check is skipped if chosen is true, which means
-// that the operator selected this state by name.
-func (s *Survey) ListedFrom(ctx context.Context, state *State, chosen bool) (block.Height, error) {
+// returns a [*ChoiceError] that lists all states under the prefix. The check is skipped if the operator has named the
+// state.
+func (r *Restore) ListedFrom(ctx context.Context) (block.Height, error) {
+	s, state := r.survey, r.Base
 	prefix, top := prefixIn(state.Name), state.Block.Header.Height
 	groups, err := s.listGroups(ctx, prefix)
 	if err != nil {
@@ -170,13 +175,13 @@ func (s *Survey) ListedFrom(ctx context.Context, state *State, chosen bool) (blo
 		return 0, unreadable(err)
 	}
 	from := slices.Concat(listed...).with().downFrom(top)
-	if chosen || from != 0 && (state.BlocksFrom == 0 || from <= state.BlocksFrom) {
+	if r.namesState() || from != 0 && (state.BlocksFrom == 0 || from <= state.BlocksFrom) {
 		return from, nil
 	}
 	missing := top
 	if from != 0 {
 		missing = from - 1
 	}
-	return 0, s.Others(prefix, fmt.Errorf("the store lacks block %d, so a restore of %s would lose the receipts up to "+
-		"that block: if the store is a copy, complete it first", missing, state.Name))
+	return 0, s.otherStates(prefix, r.opts.To, fmt.Errorf("the store lacks block %d, so a restore of %s would lose "+
+		"the receipts up to that block: if the store is a copy, complete it first", missing, state.Name))
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -15,25 +14,31 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// listTimeout is how long a recovery waits for the backup store.
-const listTimeout = 10 * time.Second
+// storeTimeout is how long a recovery waits for the backup store.
+const storeTimeout = 10 * time.Second
 
-// ListStates returns the highest state under each prefix that belongs to a chain, so that a recovery can tell whether
-// a backup is ahead of the surviving disks (PROTOCOL F9). location is the path or URL of the store, and source is the
-// chain's [Key.Source]. If the store fails or hangs, ListStates returns the reason together with the states that it
-// has found so far.
-func ListStates(ctx context.Context, store Store, location string, source block.Hash) recovery.Backups {
-	ctx, cancel := context.WithTimeoutCause(ctx, listTimeout, fmt.Errorf("no response within %v", listTimeout))
+// withStoreTimeout returns the result of access, or an error after storeTimeout. A system call on a hung mount ignores
+// its context, so access may still be running then.
+func withStoreTimeout(ctx context.Context, access func(context.Context) error) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, storeTimeout, fmt.Errorf("no response within %v", storeTimeout))
 	defer cancel()
-	l := &stateLister{store: store, location: strings.TrimSuffix(location, "/"), source: source}
 	done := make(chan error, 1)
-	go func() { done <- l.list(ctx) }() // a system call on a hung mount ignores ctx, so we may have to abandon it
-	var err error
+	go func() { done <- access(ctx) }()
 	select {
-	case err = <-done:
+	case err := <-done:
+		return err
 	case <-ctx.Done():
-		err = context.Cause(ctx)
+		return context.Cause(ctx)
 	}
+}
+
+// ListStates returns the highest state and the last saved block under each prefix that belongs to a chain, so that a
+// recovery can tell whether a backup is ahead of the surviving disks (PROTOCOL F9). location is the path or URL of the
+// store, and source is the chain's [Key.Source]. If the store fails or hangs, ListStates returns the reason together
+// with what it has found so far.
+func ListStates(ctx context.Context, store Store, location string, source block.Hash) recovery.Backups {
+	l := &stateLister{store: store, location: strings.TrimSuffix(location, "/"), source: source}
+	err := withStoreTimeout(ctx, l.list)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	found := recovery.Backups{States: slices.Clone(l.found)}
@@ -60,54 +65,47 @@ type stateLister struct {
 // listing times out.
 func (l *stateLister) list(ctx context.Context) error {
 	names, err := l.store.List(ctx, "")
+	var stateless []string
+	ownKeys := map[string]bool{}
 	for _, prefix := range slices.Backward(slices.SortedFunc(slices.Values(names), comparePrefixes)) {
-		if prefixPattern.MatchString(prefix) {
-			err = errors.Join(err, l.addHighest(ctx, prefix))
+		if !prefixPattern.MatchString(prefix) {
+			continue
+		}
+		states, _, errStates := listStates(ctx, l.store, prefix)
+		err = errors.Join(err, errStates)
+		if i := slices.IndexFunc(states, func(s stateFile) bool { return !l.ofOtherChain(ctx, s.name) }); i >= 0 {
+			_, key := splitPrefix(prefix)
+			ownKeys[key] = true
+			err = errors.Join(err, l.add(ctx, prefix, states[i]))
+		} else if len(states) == 0 {
+			stateless = append(stateless, prefix)
+		}
+	}
+	// A new cluster saves blocks before its first state is complete. Only its backup key identifies the chain.
+	for _, prefix := range stateless {
+		if _, key := splitPrefix(prefix); ownKeys[key] {
+			err = errors.Join(err, l.add(ctx, prefix, stateFile{name: prefix}))
 		}
 	}
 	return err
 }
 
-func (l *stateLister) addHighest(ctx context.Context, prefix string) error {
-	term, _, _ := strings.Cut(prefix, "-")
-	formed, err := strconv.ParseUint(term, 10, 64)
-	if err != nil {
-		return fmt.Errorf("%s: %w", prefix, err)
-	}
-	states, _, err := listStates(ctx, l.store, prefix)
-	i := slices.IndexFunc(states, func(s stateFile) bool { return !l.ofOtherChain(ctx, s.name) })
-	if i < 0 {
-		return err
-	}
+// add records a prefix with its highest state.
+func (l *stateLister) add(ctx context.Context, prefix string, state stateFile) error {
 	l.mu.Lock()
 	l.found = append(l.found, recovery.SavedState{
-		Location: l.location + "/" + states[i].name, Prefix: l.location + "/" + prefix, Formed: core.Term(formed),
-		Height: states[i].height, Time: states[i].time,
+		Location: l.location + "/" + state.name, Prefix: l.location + "/" + prefix, Formed: core.Term(formedIn(prefix)),
+		Height: state.height, Time: state.time, LastBlock: state.height,
 	})
 	l.mu.Unlock()
-	last, errBlocks := l.lastBlock(ctx, prefix) // the state is already recorded, in case this hangs
+	// The state is already recorded, in case these requests hang.
+	last, errBlocks := EmptySurvey(l.store).lastSaved(ctx, prefix)
+	undone, errMarkers := markedUndone(ctx, l.store, prefix)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.found[len(l.found)-1].LastBlock = last
-	return errors.Join(err, errBlocks)
-}
-
-// lastBlock returns the height of the highest block in a prefix, or 0 if there is none.
-func (l *stateLister) lastBlock(ctx context.Context, prefix string) (block.Height, error) {
-	groups, err := EmptySurvey(l.store).listGroups(ctx, prefix)
-	if err != nil {
-		return 0, err
-	}
-	for _, group := range groups {
-		segments, _, err := listSegments(ctx, l.store, prefix, group)
-		if err != nil {
-			return 0, err
-		}
-		if len(segments) > 0 {
-			return segments[0].To, nil
-		}
-	}
-	return 0, nil
+	found := &l.found[len(l.found)-1]
+	found.LastBlock, found.UndoneFrom = max(last, state.height), undone
+	return errors.Join(errBlocks, errMarkers)
 }
 
 // ofOtherChain reports whether a state file was saved for a different genesis file. It returns false for an unreadable

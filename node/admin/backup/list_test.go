@@ -52,7 +52,7 @@ func TestListStates(t *testing.T) {
 	got := ListStates(t.Context(), store, "store/", ours)
 	if s := got.States; got.Error != "" || len(s) != 2 || s[0].Location != latest || s[0].Formed != 77 ||
 		s[1].Location != highest || s[1].Height != 9 || s[1].Prefix != "store/"+first ||
-		s[0].LastBlock != 0 || s[1].LastBlock != groupSize+7 {
+		s[0].LastBlock != 3 || s[1].LastBlock != groupSize+7 {
 		t.Errorf("a healthy store: %+v", got)
 	}
 	if got := ListStates(t.Context(), store+"/unmounted", "store", ours); got.Error == "" {

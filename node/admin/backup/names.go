@@ -52,6 +52,26 @@ func comparePrefixes(a, b string) int {
 	return cmp.Or(cmp.Compare(strings.Index(a, "-"), strings.Index(b, "-")), strings.Compare(a, b))
 }
 
+// formedIn returns the term in which the cluster that wrote a prefix or file was formed.
+func formedIn(name string) uint64 {
+	digits, _, _ := strings.Cut(name, "-")
+	term, _ := strconv.ParseUint(digits, 10, 64) // an overflow yields the greatest term
+	return term
+}
+
+// splitPrefix returns the parts of a name's prefix that identify the cluster and the backup key.
+func splitPrefix(name string) (cluster, key string) {
+	prefix := prefixIn(name)
+	i := strings.LastIndex(prefix, "-") + 1
+	return prefix[:i], prefix[i:]
+}
+
+// sameCluster reports whether two prefixes or files were written by the same cluster, with any backup key.
+func sameCluster(a, b string) bool {
+	cluster, _ := splitPrefix(a)
+	return strings.HasPrefix(b, cluster)
+}
+
 func parseHeight(digits string) block.Height {
 	h, _ := strconv.ParseUint(digits, 10, 64) // cannot fail: the name patterns allow at most 18 digits
 	return block.Height(h)

@@ -9,22 +9,23 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"filippo.io/age"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/settings"
 )
 
-// ErrRevoked is returned for a state that is signed by a processor key which the chain has since replaced or revoked.
-// An attacker who stole that key may have forged the state.
-var ErrRevoked = errors.New("the processor key that signed this state is no longer valid")
+// ErrRevoked is returned for a state or block that is signed by a processor key which the chain has since replaced or
+// revoked. An attacker who stole that key may have forged it.
+var ErrRevoked = errors.New("the processor key that signed it is no longer valid")
+
+// errOutdated is returned when a backup requires code that this binary lacks. It is never a reason to choose an older
+// state.
+var errOutdated = errors.New("install the newer binary")
 
 // Key is the contents of a backup key file. It is the only input that a restore trusts.
 type Key struct {
@@ -38,58 +39,38 @@ func (k Key) opens(prefix string) bool {
 	return strings.HasSuffix(prefix, api.BackupKeyID(k.Identity.Recipient().String()))
 }
 
-// Trust contains the keys and options that [Survey.Open] uses to verify a state.
+// Trust contains the keys and options that a restore uses to verify a state.
 type Trust struct {
 	Key Key
-	// Apps and Modules are the application versions and modules in this binary. A restore does not depend on the
-	// result of any App code (PROTOCOL F7).
+	// Apps and Modules are the application versions and modules in this binary.
 	Apps    []chain.App
 	Modules []chain.Module
 	// Rotations are the key rotations that the operator knows of, in addition to those in the backup store.
 	Rotations []block.Rotation
-	// AcceptRevoked skips the check for a revoked signer: only the rotations in the state itself are considered.
+	// AcceptRevoked accepts a state or a last block whose signer has since been revoked.
 	AcceptRevoked bool
 	// AcceptUnread ignores other state files that cannot be read from the store, even though they might show that the
 	// signer has been revoked.
 	AcceptUnread bool
 }
 
-// State is an open state file whose block and manifest have been verified to come from a processor of the chain. The
-// caller must close it.
+// State is a state file whose block and manifest have been verified to come from a processor of the chain.
 type State struct {
 	io.Closer
 	*Manifest
 	Name string
-	// Zero is block 0, and Block is the block at the state's height. Signer is the processor key that signed Block,
-	// and SignerFrom is the height at which that key became valid.
+	// Zero is block 0, and Block is the block at the state's height.
 	Zero, Block *block.Block
-	Signer      ed25519.PrivateKey
-	SignerFrom  block.Height
-	// Archive streams the block and the state snapshot, which is not verified until it is installed. The stream can be
-	// consumed only once: either read Archive or call Install.
-	Archive io.Reader
 
-	file     *storedFile
-	executor *chain.Executor
-	signers  block.Signers
+	signature block.Signature    // of Block
+	signer    ed25519.PrivateKey // the processor key that signed Block
+	archive   io.Reader          // the block and the snapshot, which is not verified until it is installed
+	file      *storedFile
+	executor  *chain.Executor
+	signers   block.Signers
 }
 
-// Open opens a state file and verifies that it is authentic (PROTOCOL F8). The error may wrap [ErrRevoked] or
-// [ErrUnreadable].
-func (s *Survey) Open(ctx context.Context, name string, t Trust) (*State, error) {
-	if len(s.unread) > 0 && !t.AcceptUnread {
-		return nil, fmt.Errorf("%w (unread states: %d)", s.unread[0], len(s.unread))
-	}
-	state, err := s.open(ctx, name, t)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.addAddresses(ctx, state, t); err != nil {
-		return nil, errors.Join(err, state.Close())
-	}
-	return state, nil
-}
-
+// open opens a state file and verifies that it is authentic (PROTOCOL F8). The caller must close the state.
 func (s *Survey) open(ctx context.Context, name string, t Trust) (*State, error) {
 	file, err := openFile(ctx, s.store, name)
 	if err != nil {
@@ -113,12 +94,12 @@ func (s *State) read(file io.Reader, t Trust) error {
 	if err != nil {
 		return err
 	}
-	if s.Manifest, s.Archive, err = readManifest(file, t.Key.Identity); err != nil {
+	if s.Manifest, s.archive, err = readManifest(file, t.Key.Identity); err != nil {
 		return err
 	}
 	genesis, err := chain.ParseGenesis(s.Genesis, t.Modules...)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: unless the file is forged, %w", err, errOutdated)
 	}
 	if s.executor, err = chain.New(genesis, t.Apps...); err != nil {
 		return err
@@ -145,20 +126,18 @@ func (s *State) read(file io.Reader, t Trust) error {
 	}
 	// Anyone can encrypt a file for the recipient, and blocks are public. What proves that a processor wrote this file
 	// is that its manifest contains the private processor key.
-	s.Signer = s.signer(first)
-	if s.Signer == nil || block.KeyOf(s.Signer) != s.signers.At(s.Block.Header.Height) ||
+	s.signer = s.Manifest.signer(first)
+	if s.signer == nil || block.KeyOf(s.signer) != s.signers.At(s.Block.Header.Height) ||
 		s.Block.Header.Genesis != s.Zero.Hash() || s.Origin.Genesis != s.Zero.Hash() {
 		return errors.New("forged: the file was not written by a processor of this chain")
 	}
-	signer, _ := s.signers.Find(block.KeyOf(s.Signer))
-	s.SignerFrom = signer.From
 	return nil
 }
 
-// readBlock sets s.Zero and s.Block by peeking at the start of s.Archive, which can still be read in full afterwards.
+// readBlock sets s.Zero and s.Block by peeking at the start of s.archive, which can still be read in full afterwards.
 func (s *State) readBlock() (first archive.Entry, err error) {
 	var start bytes.Buffer
-	r, err := archive.NewReader(io.TeeReader(s.Archive, &start))
+	r, err := archive.NewReader(io.TeeReader(s.archive, &start))
 	if err != nil {
 		return first, damaged(err)
 	}
@@ -170,18 +149,24 @@ func (s *State) readBlock() (first archive.Entry, err error) {
 		return first, damaged(err)
 	}
 	s.Zero = r.Header().Zero
-	s.Block = first.Block
-	s.Archive = io.MultiReader(&start, s.Archive)
+	s.Block, s.signature = first.Block, first.Signature
+	s.archive = io.MultiReader(&start, s.archive)
 	return first, nil
+}
+
+// keys returns the well-formed processor keys in the manifest.
+func (m *Manifest) keys() (keys []ed25519.PrivateKey) {
+	for _, key := range m.Origin.Keys {
+		if len(key) == ed25519.PrivateKeySize {
+			keys = append(keys, ed25519.NewKeyFromSeed(key.Seed())) // the stored public half could be forged
+		}
+	}
+	return keys
 }
 
 // signer returns the private key in the manifest that signed the block in e, or nil if there is no such key.
 func (m *Manifest) signer(e archive.Entry) ed25519.PrivateKey {
-	for _, key := range m.Origin.Keys {
-		if len(key) != ed25519.PrivateKeySize {
-			continue
-		}
-		key = ed25519.NewKeyFromSeed(key.Seed()) // derive the public half; the stored one could be forged
+	for _, key := range m.keys() {
 		if public := block.KeyOf(key); block.VerifySignature(public[:], e.Block.Hash(), e.Signature) {
 			return key
 		}
@@ -204,7 +189,7 @@ func (s *Survey) checkSigner(state *State, known []block.Rotation) error {
 		// attacker could forge a different block 0 to make all rotations look invalid.
 		if others, err := h.signers(state.signers); err != nil {
 			s.fault(h.state, damaged(err))
-		} else if err := state.checkRotations(others, prefixIn(h.state) == prefixIn(state.Name)); err != nil {
+		} else if err := state.checkRotations(others, sameCluster(h.state, state.Name)); err != nil {
 			return fmt.Errorf("%w, as %s shows", err, h.state)
 		}
 	}
@@ -215,15 +200,16 @@ func (s *Survey) checkSigner(state *State, known []block.Rotation) error {
 // applies to every fork of the chain. Ordinary rotations apply only if sameHistory is true, because a recovery may
 // have discarded the rotations on another fork.
 func (s *State) checkRotations(other block.Signers, sameHistory bool) error {
-	if signer, _ := s.signers.Find(block.KeyOf(s.Signer)); other.Newest().Serial > signer.Serial {
+	height := s.Block.Header.Height
+	key := s.signers.At(height)
+	if signer, _ := s.signers.Find(key); other.Newest().Serial > signer.Serial {
 		return fmt.Errorf("%w: the root keys have revoked it", ErrRevoked)
 	}
 	if !sameHistory {
 		return nil
 	}
-	height := s.Block.Header.Height
 	newer, err := s.signers.Merge(s.Zero.Hash(), other.Rotations)
-	if err != nil || newer.At(height) != block.KeyOf(s.Signer) {
+	if err != nil || newer.At(height) != key {
 		return fmt.Errorf("%w: block %d must be signed by a different key", ErrRevoked, height)
 	}
 	return nil
@@ -243,46 +229,4 @@ func (s *State) recordBlockZero(genesis *chain.Genesis, t Trust) (err error) {
 	}
 	s.executor, err = chain.New(genesis, t.Apps...)
 	return err
-}
-
-// addAddresses extends to.Origin with the peer addresses from the highest valid state under each prefix. The recovery
-// must contact those addresses too, because members may have moved since the state was saved, or a cluster from an
-// earlier restore may be running.
-func (s *Survey) addAddresses(ctx context.Context, to *State, t Trust) error {
-	for _, prefix := range s.Prefixes {
-		for _, file := range s.states[prefix] {
-			if file.name == to.Name || !t.Key.opens(prefix) {
-				break
-			}
-			other, err := s.open(ctx, file.name, t)
-			if errors.Is(err, ErrUnreadable) && !t.AcceptUnread {
-				return err
-			}
-			if err == nil {
-				to.Origin.Addresses = append(to.Origin.Addresses, other.Origin.Addresses...)
-				_ = other.Close() // the file is read-only, so a close error does not matter
-				break
-			}
-		}
-	}
-	slices.Sort(to.Origin.Addresses)
-	to.Origin.Addresses = slices.Compact(to.Origin.Addresses)
-	return nil
-}
-
-// Install verifies the state by installing it in an empty block store, and returns it.
-func (s *State) Install(ctx context.Context, store *blockstore.Store) (*chain.State, error) {
-	im, err := archive.NewImporter(ctx, store, s.executor, settings.Default())
-	if err == nil {
-		err = im.Read(ctx, s.Archive)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", s.Name, s.file.explain(err))
-	}
-	st := im.State()
-	if !s.executor.CanExecute(st) {
-		return nil, fmt.Errorf("%s: %w: the chain runs %s, but this binary contains only %s", s.Name, chain.ErrNoCode,
-			st.ChainVersion(), strings.Join(s.executor.CodeVersions(), ", "))
-	}
-	return st, nil
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -21,10 +20,11 @@ type Survey struct {
 	// backups, and gaps that the nodes already know about. Methods that read from the store append to both.
 	Faults, Warnings []string
 
-	store  Store
-	states map[string][]stateFile // keyed by prefix; highest state first
-	heads  []namedHead            // consecutive duplicates within a prefix are omitted
-	unread []error                // one ErrUnreadable for each state whose head could not be read
+	store     Store
+	states    map[string][]stateFile  // keyed by prefix; highest state first
+	stateless map[string]block.Height // the last block of each prefix that contains blocks, but no state yet
+	heads     []namedHead             // consecutive duplicates within a prefix are omitted
+	unread    []error                 // one ErrUnreadable for each state whose head could not be read
 }
 
 // namedHead is the head of a state file, together with the name of that file.
@@ -35,7 +35,7 @@ type namedHead struct {
 
 // NewSurvey reads the names and unencrypted heads of all state files in a store. source is the hash of the chain's
 // genesis file; see [Key]. It returns [ErrUnreadable] if a directory cannot be listed. An unreadable head is not an
-// error here, but makes [Survey.Open] fail later.
+// error here, but makes [Survey.PlanRestore] fail later.
 func NewSurvey(ctx context.Context, store Store, source block.Hash) (*Survey, error) {
 	names, err := store.List(ctx, "")
 	if err != nil {
@@ -56,7 +56,7 @@ func NewSurvey(ctx context.Context, store Store, source block.Hash) (*Survey, er
 // EmptySurvey returns a survey that has read nothing. That is enough for [Survey.WriteHistory], whose output is
 // verified by its reader, but not for choosing or opening a state.
 func EmptySurvey(store Store) *Survey {
-	return &Survey{store: store, states: map[string][]stateFile{}}
+	return &Survey{store: store, states: map[string][]stateFile{}, stateless: map[string]block.Height{}}
 }
 
 // readPrefix reads the heads of the state files under prefix, and adds prefix to s.Prefixes if it may contain a state
@@ -67,6 +67,13 @@ func (s *Survey) readPrefix(ctx context.Context, prefix string, source block.Has
 		return unreadable(err)
 	}
 	s.foreign(foreign)
+	if len(listed) == 0 {
+		last, err := s.lastSaved(ctx, prefix)
+		if last > 0 {
+			s.stateless[prefix] = last
+		}
+		return err
+	}
 	heads, errs := readConcurrently(ctx, len(listed), func(i int) (head, error) {
 		return s.readHead(ctx, listed[i].name)
 	})
@@ -121,8 +128,51 @@ func (s *Survey) fault(name string, err error) {
 
 func (s *Survey) foreign(names []string) {
 	for _, name := range names {
-		s.Warnings = append(s.Warnings, name+": unexpected file name, not written by `backup`")
+		if text := name + ": unexpected file name, not written by `backup`"; !slices.Contains(s.Warnings, text) {
+			s.Warnings = append(s.Warnings, text)
+		}
 	}
+}
+
+// highestState returns the height of the highest state under a prefix, or 0 if there is none.
+func (s *Survey) highestState(prefix string) block.Height {
+	if states := s.states[prefix]; len(states) > 0 {
+		return states[0].height
+	}
+	return 0
+}
+
+// lastSaved returns the greatest height among the names of a prefix's segments and surveyed states, or 0 if there are
+// none.
+func (s *Survey) lastSaved(ctx context.Context, prefix string) (block.Height, error) {
+	last := s.highestState(prefix)
+	groups, err := s.listGroups(ctx, prefix)
+	if err != nil {
+		return 0, err
+	}
+	for _, group := range groups {
+		segments, _, err := listSegments(ctx, s.store, prefix, group)
+		if err != nil {
+			return 0, unreadable(err)
+		}
+		if len(segments) > 0 {
+			return max(last, segments[0].To), nil
+		}
+	}
+	return last, nil
+}
+
+// prefixesFor returns the chain's prefixes, oldest cluster first. Unlike s.Prefixes, it includes the prefixes without
+// a state, which can be recognized only by their backup key.
+func (s *Survey) prefixesFor(key Key) []string {
+	prefixes := slices.Clone(s.Prefixes)
+	for prefix := range s.stateless {
+		if key.opens(prefix) {
+			prefixes = append(prefixes, prefix)
+		}
+	}
+	slices.SortFunc(prefixes, comparePrefixes)
+	return prefixes
 }
 
 // Choice is a prefix or a state that the operator can select for a restore. Text describes it.
@@ -136,31 +186,36 @@ type ChoiceError struct {
 }
 
 func (e *ChoiceError) Error() string { return e.Cause.Error() }
+func (e *ChoiceError) Unwrap() error { return e.Cause }
 
 // Prefix returns the prefix that name refers to, where name comes from [Split]. If name is empty, it returns the
 // chain's only prefix, or a [*ChoiceError] if there are several.
 func (s *Survey) Prefix(name string, key Key) (string, error) {
-	prefix := prefixIn(name)
+	prefix, prefixes := prefixIn(name), s.prefixesFor(key)
 	switch {
 	case prefix != "":
 		return prefix, nil
-	case len(s.Prefixes) == 1:
-		return s.Prefixes[0], nil
-	case len(s.Prefixes) == 0:
+	case len(prefixes) == 1:
+		return prefixes[0], nil
+	case len(prefixes) == 0:
 		return "", errors.New("the store contains no backup of the chain that this key belongs to")
 	}
 	e := &ChoiceError{Cause: errors.New("the store contains several prefixes, because each recovery, restore or new " +
 		"backup key starts a new one")}
-	var last time.Time
-	for _, prefix := range s.Prefixes {
-		if highest := s.states[prefix][0]; highest.time.After(last) {
-			last = highest.time
+	var latest stateFile
+	for _, prefix := range prefixes {
+		if states := s.states[prefix]; len(states) == 0 {
+			latest.name = prefix // its cluster is later than the previous prefixes
+		} else if states[0].time.After(latest.time) {
+			latest = states[0]
 		}
 	}
-	for _, prefix := range s.Prefixes {
-		highest := s.states[prefix][0]
-		text := "up to " + highest.String()
-		if highest.time.Equal(last) {
+	for _, prefix := range prefixes {
+		text := fmt.Sprintf("no state yet, blocks up to %d", s.stateless[prefix])
+		if states := s.states[prefix]; len(states) > 0 {
+			text = "latest state: " + states[0].String()
+		}
+		if prefix == prefixIn(latest.name) {
 			text += " (saved last)"
 		}
 		if !key.opens(prefix) {
@@ -175,43 +230,36 @@ func (s stateFile) String() string {
 	return fmt.Sprintf("block %d, saved %s", s.height, s.time.UTC().Format(time.RFC3339))
 }
 
-// State resolves name, which comes from [Split], to the name of a state file. If name does not specify a state, State
-// picks the highest state under the prefix, provided that it is also the most recently saved. It returns a
-// [*ChoiceError] if the operator has to choose.
-func (s *Survey) State(name string, key Key) (string, error) {
-	prefix, err := s.Prefix(name, key)
-	if err != nil || strings.Contains(name, "/states/") {
-		return name, err
-	}
+// checkOrder returns an error if the highest state under a prefix is not also the most recently saved.
+func (s *Survey) checkOrder(prefix string) error {
 	states := s.states[prefix]
 	if len(states) == 0 {
-		return "", fmt.Errorf("%s contains no state", prefix)
+		return nil
 	}
 	highest, now := states[0], time.Now()
 	later := func(x stateFile) bool {
 		return x.height < highest.height && x.time.Sub(highest.time) > clockTolerance && !x.future(now)
 	}
-	switch {
-	case strings.HasSuffix(name, "/states"):
-		return "", s.Others(name, errors.New("this path is the directory of all states, not a single state"))
-	case highest.future(now) || slices.ContainsFunc(states, later):
-		return "", s.Others(prefix, errors.New("the highest state is not the most recently saved, so a clock was "+
-			"wrong or someone has added a file"))
+	if highest.future(now) || slices.ContainsFunc(states, later) {
+		return errors.New("the highest state is not the most recently saved, so a clock was wrong or someone has " +
+			"added a file")
 	}
-	return highest.name, nil
+	return nil
 }
 
-// Others wraps cause in a [*ChoiceError] that lists the other states under the same prefix as name. It returns cause
-// unchanged if there are no other states, or if cause is [ErrUnreadable], because a failing store is not a reason to
-// choose another state.
-func (s *Survey) Others(name string, cause error) error {
-	if errors.Is(cause, ErrUnreadable) {
+// isBadFile reports whether err blames a file, rather than a failing store or an outdated binary.
+func isBadFile(err error) bool { return !errors.Is(err, ErrUnreadable) && !errors.Is(err, errOutdated) }
+
+// otherStates wraps cause in a [*ChoiceError] that lists the other states under the same prefix as name, up to the
+// target. It returns cause unchanged if there are no such states, or if another state would not solve the problem.
+func (s *Survey) otherStates(name string, to Target, cause error) error {
+	if !isBadFile(cause) {
 		return cause
 	}
 	prefix := prefixIn(name)
 	e := &ChoiceError{Cause: cause}
 	for _, state := range s.states[prefix] {
-		if state.name != name {
+		if state.name != name && to.includes(state.height, state.time.UnixMilli()) {
 			e.Choices = append(e.Choices, Choice{state.name, state.String()})
 		}
 	}

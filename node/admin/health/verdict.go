@@ -364,7 +364,7 @@ func pendingRestarts(members []api.ClusterMember) (notes []string) {
 func BackupText(c *api.Cluster) string {
 	var newest api.Backup
 	for _, m := range c.Members {
-		if m.Backup.Time > newest.Time {
+		if m.Backup.Time > newest.Time || m.Backup.Time == newest.Time && m.Backup.To > newest.To {
 			newest = m.Backup
 		}
 	}
@@ -372,8 +372,8 @@ func BackupText(c *api.Cluster) string {
 		return ""
 	}
 	age := time.Duration(max(c.Time-newest.Time, 0)) * time.Millisecond
-	return fmt.Sprintf("the latest backup is %s old, and contains %v; later blocks at risk: %d", Length(age), newest,
-		max(c.Height, newest.Height)-newest.Height)
+	return fmt.Sprintf("the latest backup is %s old, ends at block %d, and contains %v; later blocks at risk: %d",
+		Length(age), newest.To, newest, max(c.Height, newest.To)-newest.To)
 }
 
 // HealthyVoter returns nil if the cluster has a leader, and the member id is a voter that has caught up and can store

@@ -298,3 +298,12 @@ func TestHealthyVoter(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupTextCountsTheLastSavedBlock(t *testing.T) {
+	c := &api.Cluster{Height: 100, Members: make([]api.ClusterMember, 2)}
+	c.Members[0].Backup = api.Backup{Time: 1, From: 1, Height: 10, To: 50}
+	c.Members[1].Backup = api.Backup{Time: 2, From: 1, Height: 10, To: 97}
+	if text := BackupText(c); !strings.Contains(text, "ends at block 97") || !strings.HasSuffix(text, "at risk: 3") {
+		t.Error(text)
+	}
+}

@@ -31,7 +31,7 @@ func TestBestCopy(t *testing.T) {
 	for name, tt := range map[string]struct {
 		disks           disks // the first one is the local disk
 		formed          core.Term
-		saved           block.Height
+		saved, undone   block.Height
 		node            string
 		backup, addDisk bool
 	}{
@@ -54,9 +54,14 @@ func TestBestCopy(t *testing.T) {
 		"higher state of an earlier cluster": {disks: disks{recovered(recovery)}, saved: 50, node: "a"},
 		"the recovery has served no client":  {disks: disks{recovered(0)}, saved: 50, node: "a", backup: true},
 		"state of the unfinished recovery":   {disks: disks{recovered(0)}, formed: recovery, saved: 10, node: "a"},
+		"the disk holds undone blocks": {
+			disks: disks{diskOf("a", 10, 15, 1)}, saved: 10, undone: 6, node: "a", backup: true,
+		},
+		"only the backup holds undone blocks": {disks: disks{recovered(0)}, saved: 50, undone: 11, node: "a"},
+		"new blocks at undone heights":        {disks: disks{recovered(recovery)}, saved: 50, undone: 6, node: "a"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			backups := Backups{States: []SavedState{{Formed: tt.formed, Height: tt.saved}}}
+			backups := Backups{States: []SavedState{{Formed: tt.formed, Height: 1, LastBlock: tt.saved, UndoneFrom: tt.undone}}}
 			o := NewOverview(tt.disks[0], false)
 			for _, s := range tt.disks[1:] {
 				o.Others = append(o.Others, Reply{Status: s})

@@ -23,6 +23,16 @@ type Origin struct {
 	// because an earlier cluster of the chain can recognize the restored cluster only by a key that both hold
 	// (PROTOCOL K6).
 	Keys []ed25519.PrivateKey `json:"keys"`
+	// Rollback is set by a restore that deliberately gives up later blocks. It is never stored in a backup.
+	Rollback *Rollback `json:"rollback,omitempty"`
+}
+
+// Rollback describes the blocks that a restore undoes (PROTOCOL F10).
+type Rollback struct {
+	// From is the first undone height.
+	From block.Height `json:"from"`
+	// Markers are the names of the files to create in the backup store once the new cluster has been formed.
+	Markers []string `json:"markers"`
 }
 
 // AskOrigin queries the running node, and returns the Origin to store in its backup.

@@ -46,6 +46,8 @@ type Force struct {
 	Stale bool
 	// Tail drops stored but uncommitted blocks that this binary cannot reproduce or this node cannot sign.
 	Tail bool
+	// Undone accepts further sources after `restore --to`, although they may contain the undone blocks.
+	Undone bool
 }
 
 // Start imports the sources into the data directory of a stopped node, and then makes that node the only voter of a
@@ -97,6 +99,9 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 	if err := a.cfg.refuseSilent(append(slices.Clip(lists), callers), others, o.Lost); err != nil {
 		return nil, err
 	}
+	if err := refuseUndone(slices.Concat(local, others), o); err != nil {
+		return nil, err
+	}
 	// The height of an archive is known only after it has been read. An empty directory has nothing to lose, so in
 	// that case read the sources first and compare the chains afterwards.
 	readFirst := own.Position.Tip.Height == 0 && len(o.Sources) > 0
@@ -141,7 +146,6 @@ func (a *Agent) recoverChain(ctx context.Context, o *Options) (*Formation, error
 		return nil, err
 	}
 	f := &Formation{First: own.Node, LostFrom: lostFrom(own, earlier)}
-	f.Unrestorable = o.Backups.unrestorable(own.Served, own.Position.Tip.Height)
 	f.complete(own, a.cfg.admit(f, lists, others))
 	return f, a.form(f)
 }

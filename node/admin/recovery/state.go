@@ -80,9 +80,6 @@ type Formation struct {
 	Tip Ref `json:"tip"`
 	// LostFrom is the lowest height at which an acknowledged block may be lost.
 	LostFrom block.Height `json:"possibly_lost_from"`
-	// Unrestorable lists the prefixes in the backup store that contained blocks above Tip, but no state that covers
-	// them.
-	Unrestorable []SavedState `json:"unrestorable,omitempty"`
 	// Addresses lists the peer addresses known to First and Invited. The new cluster keeps polling them in case the
 	// old cluster returns.
 	Addresses []string `json:"addresses"`
@@ -158,9 +155,6 @@ func (f *Formation) String() string {
 			f.Tip.Height)
 	}
 	fmt.Fprintf(&b, "Possibly lost: blocks from height %d on.\n", f.LostFrom)
-	for _, s := range f.Unrestorable {
-		b.WriteString(s.UnrestorableText())
-	}
 	return b.String() + "Possibly lost: revocations of node keys that only the lost disks had.\n"
 }
 

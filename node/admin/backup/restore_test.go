@@ -1,0 +1,304 @@
+package backup
+
+import (
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+var toLast RestoreOptions
+
+func toHeight(h block.Height) RestoreOptions { return RestoreOptions{To: Target{Height: h}} }
+func toTime(t time.Time) RestoreOptions      { return RestoreOptions{To: Target{Time: t}} }
+
+func forceKey(o RestoreOptions) RestoreOptions {
+	o.AcceptRevoked = true
+	return o
+}
+
+// savedAtTwo returns a chain of two blocks that is completely backed up.
+func savedAtTwo(t *testing.T) *testChain {
+	t.Helper()
+	c := newTestChain(t, rootKey)
+	c.saveBlocks(1, 2)
+	c.saveState()
+	return c
+}
+
+func TestReplayMergesOverlappingSegments(t *testing.T) {
+	c := savedAtTwo(t)
+	for _, r := range [][2]block.Height{{1, 4}, {3, 7}, {4, 5}, {7, 7}, {6, 8}} {
+		c.saveBlocks(r[0], r[1])
+	}
+	var replayed []block.Height
+	r := c.wantRestored(RestoreOptions{Progress: func(h, _ block.Height) { replayed = append(replayed, h) }}, 8)
+	if !slices.Equal(replayed, []block.Height{3, 4, 5, 6, 7, 8}) || r.Origin.Rollback != nil || r.survey.Faults != nil {
+		t.Errorf("replayed %v, with the rollback %v and the faults %q", replayed, r.Origin.Rollback, r.survey.Faults)
+	}
+}
+
+func TestReplayCrossesGroupsAndCheckpoints(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	c := savedAtTwo(t)
+	c.saveBlocks(3, groupSize-1)
+	c.saveBlocks(groupSize, groupSize+5)
+	c.wantRestored(toLast, groupSize+5)
+}
+
+func TestRestoreToAPoint(t *testing.T) {
+	c := savedAtTwo(t)
+	c.rotate()
+	c.upgrade()
+	c.saveBlocks(3, 8)
+	latest := c.saveState()
+	c.saveBlocks(9, 10)
+	for h := block.Height(2); h <= 10; h++ {
+		r := c.wantRestored(toHeight(h), h)
+		if r.Latest.Name != latest || (r.Base.Name == latest) != (h >= 8) || !r.hasCurrentKey() {
+			t.Errorf("block %d: base %s, config from %s, notes %q", h, r.Base.Name, r.Latest.Name, r.Notes)
+		}
+	}
+	c.wantRestored(toTime(blockTime(8).Add(-time.Millisecond)), 7)
+	c.wantRestored(toTime(blockTime(9)), 9)
+	c.wantRefused(toHeight(1), "no saved state is old enough")
+	c.wantRefused(toTime(blockTime(1)), "no saved state is old enough")
+	c.wantRefused(toHeight(11), "after the last saved block")
+	c.wantRefused(toTime(blockTime(11)), "after the last saved block")
+	c.wantRefused(RestoreOptions{From: latest, To: Target{Height: 7}}, "later than --to")
+}
+
+// In each case, blocks 3, 4, 7 and 8 are saved intact, and blocks 5 and 6 are not.
+func TestReplayStopsAtBadSegments(t *testing.T) {
+	const missing, partlyCounted = "no valid copy of block 5", "(transactions: 2, plus those in 2 of"
+	for name, tt := range map[string]struct {
+		save func(c, attacker *testChain)
+		want []string
+	}{
+		"missing": {func(_, _ *testChain) {}, []string{missing, partlyCounted}},
+		"truncated": {func(c, _ *testChain) {
+			must(c.t, os.Truncate(c.store.path(c.saveBlocks(5, 6)), 300))
+		}, []string{missing, partlyCounted}},
+		"renamed": {func(c, _ *testChain) {
+			must(c.t, os.Rename(c.store.path(c.saveBlocks(2, 3)), c.store.path(c.saveBlocks(5, 6))))
+		}, []string{missing, partlyCounted}},
+		"forged signature": {func(_, attacker *testChain) {
+			attacker.keys = append(attacker.keys[:0:0], payerKey)
+			attacker.saveBlocks(5, 6)
+		}, []string{missing, partlyCounted}},
+		"forged state root": {func(_, attacker *testChain) {
+			attacker.growTo(5)
+			header := attacker.blocks[5].Block.Header
+			header.StateRoot[0]++
+			b := block.New(header, attacker.blocks[5].Block.Txs)
+			attacker.blocks[5] = block.Final{Block: b, Signature: block.Sign(firstKey, b.Hash())}
+			attacker.saveBlocks(5, 5)
+		}, []string{"cannot reproduce block 5"}},
+		"forked": {func(c, attacker *testChain) {
+			c.saveBlocks(5, 6)
+			attacker.saveBlocks(4, 8)
+		}, []string{"the chain forks", "-attacker", "-node1", "(transactions: 4)"}},
+		"forked by a rotation": {func(c, attacker *testChain) {
+			c.saveBlocks(5, 6)
+			attacker.rotate()
+			attacker.saveBlocks(5, 8)
+		}, []string{"the chain forks"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := savedAtTwo(t)
+			c.saveBlocks(3, 4)
+			tt.save(c, c.fork("attacker"))
+			c.saveBlocks(7, 8)
+			c.wantRefused(toLast, append(tt.want, "lose blocks 5 to 8", "--to 4")...)
+			c.wantRefused(toTime(blockTime(5)), "--to 4")
+			c.wantRestored(toHeight(4), 4)
+		})
+	}
+}
+
+func TestReplayDetectsAReplacedSegment(t *testing.T) {
+	c := savedAtTwo(t)
+	c.fork("attacker").saveBlocks(3, 4)
+	c.saveBlocks(5, 6)
+	c.wantRefused(toLast, "block 5", "does not link")
+}
+
+func TestBogusSegmentsHideNothing(t *testing.T) {
+	c := savedAtTwo(t)
+	attacker := c.fork("attacker")
+	attacker.keys = append(attacker.keys[:0:0], payerKey)
+	forged := attacker.saveBlocks(2, 5)
+	c.saveBlocks(3, 5)
+	wantParts(t, c.wantRestored(toLast, 5).survey.Faults, forged)
+
+	// A bogus name cannot be told from a corrupt segment. Its height must not determine the duration of the restore.
+	const far = "900000000000000000"
+	must(t, c.store.Put(t.Context(), c.prefix()+"/blocks/"+far+"/"+far+"-"+far+"-x", strings.NewReader("junk")))
+	c.wantRefused(toLast, "--to 5")
+}
+
+func TestOlderStateReplacesACorruptState(t *testing.T) {
+	c := savedAtTwo(t)
+	segment := c.saveBlocks(3, 5)
+	must(t, os.Truncate(c.store.path(c.saveState()), 300))
+	choice, ok := errors.AsType[*ChoiceError](c.wantRefused(toLast, "corrupt"))
+	if !ok {
+		t.Fatal("no other state is offered")
+	}
+	older := RestoreOptions{From: choice.Choices[0].Name}
+	wantParts(t, c.wantRestored(older, 5).Notes, "tokens come from an older state")
+	must(t, c.store.Delete(t.Context(), segment))
+	c.wantRefused(older, "lose blocks 3 to 5")
+}
+
+func TestStolenKeyCannotExtendTheChain(t *testing.T) {
+	for name, replace := range map[string]func(*testChain){"rotated": (*testChain).rotate, "revoked": (*testChain).revoke} {
+		t.Run(name, func(t *testing.T) {
+			c := savedAtTwo(t)
+			attacker := c.fork("attacker")
+			replace(c)
+			genuine := c.saveBlocks(3, 6)
+			c.saveState()
+			attacker.saveBlocks(3, 9)
+			c.wantRefused(toLast, "no valid copy of block 7")
+			c.wantRestored(toHeight(5), 5)
+			must(t, c.store.Delete(t.Context(), genuine))
+			c.wantRefused(forceKey(toHeight(5)), "no valid copy of block 3")
+		})
+	}
+}
+
+func TestRevocationThatNoStateContains(t *testing.T) {
+	c := savedAtTwo(t)
+	c.saveBlocks(3, 3)
+	c.fork("attacker").saveBlocks(4, 6)
+	c.revoke()
+	revocation := c.saveBlocks(4, 6)
+	c.wantRefused(toHeight(3), ErrRevoked.Error(), revocation)
+	c.wantRefused(toLast, ErrRevoked.Error()) // only the revoked key vouches for the config
+	wantParts(t, c.wantRestored(forceKey(toLast), 6).Notes, "may have forged", "the new cluster waits")
+}
+
+// After a leak, the operator replaces the backup key and then revokes the processor key.
+func TestRestoreToBeforeARevocation(t *testing.T) {
+	c := savedAtTwo(t)
+	c.rotate()
+	c.saveBlocks(3, 5)
+	c.saveState()
+	attacker, oldKey := c.fork("attacker"), c.key
+	attacker.growTo(20)
+	attacker.saveState()
+	c.newBackupKey()
+	c.revoke()
+	c.saveBlocks(6, 8)
+	authentic := c.saveState()
+
+	o := toHeight(4)
+	c.wantRefused(o, "--old-key")
+	o.OldKeys = []Key{oldKey}
+	c.wantRefused(o, ErrRevoked.Error())
+	if r := c.wantRestored(forceKey(o), 4); !r.Revoked || r.Latest.Name != authentic || !r.hasCurrentKey() {
+		t.Errorf("config from %s, notes %q", r.Latest.Name, r.Notes)
+	}
+	o.To.Height = 7
+	if r := c.wantRestored(o, 7); r.Revoked || len(r.Origin.Keys) != 1 {
+		t.Errorf("after the revocation: %d keys, notes %q", len(r.Origin.Keys), r.Notes)
+	}
+}
+
+// A restore must not produce a cluster that can never sign.
+func TestRestoreWithoutTheCurrentKey(t *testing.T) {
+	rootless := newTestChain(t)
+	rootless.growTo(1)
+	rootless.saveState()
+	rootless.growTo(2)
+	rootless.rotate()
+	rootless.rotate()
+	rootless.saveBlocks(1, 5)
+	rootless.wantRefused(toLast, "no root key", "(transactions: 3)", "--to 2")
+
+	c := savedAtTwo(t)
+	c.rotate()
+	c.upgrade()
+	c.saveBlocks(3, 5)
+	c.wantRefused(toLast, "complete an upgrade", "--to 4")
+	wantParts(t, c.wantRestored(toHeight(4), 4).Notes, "using the root key")
+}
+
+func TestReplayWithAnotherBinary(t *testing.T) {
+	binary := func(app chain.App) RestoreOptions { return RestoreOptions{Trust: Trust{Apps: []chain.App{app}}} }
+	c := savedAtTwo(t)
+	c.growTo(3)
+	c.upgrade()
+	c.saveBlocks(3, 8)
+	c.wantRefused(binary(newNotebook("v1", "red")), "cannot reproduce block 3", "(transactions: 6)", "--to 2")
+	c.wantRefused(binary(notebooks[0]), "use a binary that contains v1")
+
+	wantOutdated := func(parts ...string) {
+		t.Helper()
+		err := c.wantRefused(binary(notebooks[1]), append(parts, "install the newer binary")...)
+		if _, offers := errors.AsType[*ChoiceError](err); offers || strings.Contains(err.Error(), "--to") {
+			t.Errorf("an outdated binary leads to an older state: %v", err)
+		}
+	}
+	wantOutdated("(transactions: 4)")
+	latest := c.saveState()
+	wantOutdated("the chain runs v2")
+	must(t, os.WriteFile(c.store.path(latest), []byte(magicPrefix+"2\n"), 0o600))
+	wantOutdated("format version")
+}
+
+func TestUndoneBlocksStayUndone(t *testing.T) {
+	first := savedAtTwo(t)
+	first.growTo(4)
+	second := first.recovered(100)
+	first.saveBlocks(3, 9)
+	first.saveState()
+	rollback := first.wantRestored(toHeight(4), 4).Origin.Rollback
+	wantUndone := func() {
+		t.Helper()
+		first.wantRefused(toLast, ErrUndone.Error(), "--to 4")
+		first.wantRefused(toTime(blockTime(5)), ErrUndone.Error())
+		first.wantRestored(toHeight(4), 4)
+		first.wantRestored(RestoreOptions{AcceptUndone: true}, 9)
+	}
+
+	// Until the new cluster saves a state, only the marker shows the rollback.
+	must(t, MarkUndone(t.Context(), first.store, rollback))
+	wantUndone()
+	second.saveBlocks(5, 7)
+	second.wantRestored(toLast, 7)
+	if s := ListStates(t.Context(), first.store, "store", first.key.Source).States; len(s) != 2 ||
+		s[0].Restorable() != 4 || s[1].Restorable() != 7 {
+		t.Errorf("a recovery sees %+v", s)
+	}
+
+	// The key rotations in that state show it too.
+	latest := second.saveState()
+	must(t, first.store.Delete(t.Context(), rollback.Markers[0]))
+	wantUndone()
+	second.wantRestored(toHeight(6), 6)
+	if r := second.wantRestored(toHeight(3), 3); r.Latest.Name != latest || r.Prefix != first.prefix() {
+		t.Errorf("config from %s, blocks from %s", r.Latest.Name, r.Prefix)
+	}
+
+	// Bringing the blocks back undoes the second cluster, although its chain is shorter.
+	must(t, MarkUndone(t.Context(), first.store, first.wantRestored(RestoreOptions{AcceptUndone: true}, 9).Origin.Rollback))
+	second.wantRefused(toLast, ErrUndone.Error(), "--to 4")
+}
+
+func TestUndoneBlocksFillNoGap(t *testing.T) {
+	first := savedAtTwo(t)
+	second := first.recovered(100)
+	first.saveBlocks(3, 9)
+	second.saveBlocks(6, 7)
+	second.saveState()
+	second.wantRefused(toHeight(5), "no valid copy of block 3")
+}
