@@ -40,7 +40,7 @@ func TestOldProgramRefusesNothingAsMalformed(t *testing.T) {
 	}
 	parse := func(raw *block.Tx) error {
 		n.finals = execution.NewFinalChain(nil, genesis, st)
-		return submit.Refusal(n.ex, n.finals, n.ex.ParseAll([]*block.Tx{raw})[0])
+		return submit.Refusal(n.ex, n.finals, n.ex.ParseAll([]*block.Tx{raw})[0].Fault)
 	}
 	for _, typ := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade} {
 		if fault, ok := errors.AsType[*chain.TxError](parse(unknown)); !ok || fault.Kind != chain.Malformed {

@@ -10,11 +10,24 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 )
 
-// Parsed is the result of parsing one transaction. Exactly one of Tx and Fault is set.
+// Parsed is the result of parsing one transaction. It is valid if Fault is nil.
+//
+// If only the messages are invalid, both Tx and Fault are set. [Executor.Build] rejects such a Tx with Fault after it
+// has checked the nonce, so that the sender can learn that a different transaction has used the nonce.
 type Parsed struct {
 	Raw   *block.Tx // the transaction as it was received
 	Tx    *Tx
 	Fault *TxError
+}
+
+// FromClient returns the result for a transaction that a client has sent, in which the messages that only the leader
+// may create are invalid too (PROTOCOL U5, U6, W4).
+func (p Parsed) FromClient() Parsed {
+	if p.Tx != nil && p.Tx.LeaderOnly() {
+		p.Fault = txErrorf(Rejected, "only the leader sends %s", p.Tx.Types())
+		p.Tx = p.Tx.rejectedWith(p.Fault)
+	}
+	return p
 }
 
 // Parse performs the stateless checks on a transaction, verifying the signatures last. The messages are decoded by the
@@ -78,7 +91,7 @@ func (e *Executor) parsePart(raw []*block.Tx, out []Parsed, how verification) {
 		p := &out[i]
 		p.Raw = r
 		p.Tx, p.Fault = e.decode(r)
-		if p.Fault != nil || how == verifyNone || e.verified.has(p.Tx.verifiedKey()) {
+		if p.Tx == nil || how == verifyNone || e.verified.has(p.Tx.verifiedKey()) {
 			continue
 		}
 		if checks == nil {

@@ -127,8 +127,8 @@ func (f *flight) settle(key PrivateKey, blocked error) flightState {
 		f.call.giveUp(fmt.Errorf("%w; the no-op that would cancel it was refused: %w", f.rejection, f.noopRefusal()))
 	case tx == rejected && (noop == nonceTaken || noop == receiptGone):
 		// The nonce has been used, perhaps by tx itself. If that happened just after this rejection, one more round
-		// reveals which transaction used it. Otherwise the nodes cannot parse tx, for example after an upgrade, and we
-		// will never find out.
+		// reveals which transaction used it. Otherwise the nodes refuse tx before they check its nonce, for example
+		// because its stored signature is corrupt, and we will never find out.
 		if !f.noopLost {
 			f.noopLost = true
 			return flightOpen

@@ -30,9 +30,10 @@ import (
 var senderSeeds = flag.String("sender-seeds", "1-6", "range of seeds for TestSenders, as FIRST-LAST")
 
 // TestSenders checks the exactly-once guarantees of client.Sender (T7). Payment services, with and without a
-// persistence hook, share accounts on a chain with fees. They send identical payments and overdrafts, and crash and
-// resume, while the cluster suffers the same faults as in TestSimulation. With an even seed, the nodes also prune their
-// blocks. Every caller's result must agree with the final chain.
+// persistence hook, share accounts on a chain with fees. They send identical payments, overdrafts and malformed
+// orders, and crash and resume, while the cluster suffers the same faults as in TestSimulation. With an even seed, the
+// nodes also prune their blocks. Every caller's result must agree with the final chain. Once the faults have ended and
+// the accounts can pay for no-ops, every order must close unless its receipt is gone.
 func TestSenders(t *testing.T) {
 	if testing.Short() || raceEnabled {
 		t.Skip("too long for -short and -race")
@@ -54,6 +55,7 @@ func TestSenders(t *testing.T) {
 	t.Logf("total: %v", total)
 	for _, event := range []string{
 		"paid", "rejected", "gone", "abandoned", "no-ops", "refused no-ops", "re-signings", "resumes", "late requests",
+		"malformed",
 	} {
 		if total[event] == 0 && to > from { // a single seed need not exercise every event
 			t.Errorf("the runs did not exercise %q", event)
@@ -167,7 +169,13 @@ func (r *senderRun) play(rich, poor []*service, bank *service) {
 				amount = overdraftAmount
 			}
 			s := services[r.random.int64N(int64(len(services)))]
-			o := r.place(s, shop, amount, amount == equalAmount && services[0] == rich[0])
+			var o *order
+			if r.random.int64N(6) == 0 {
+				invalid := invalidOrders[r.random.int64N(int64(len(invalidOrders)))]
+				o = r.placeMessage(s, []byte(invalid.message), false)
+			} else {
+				o = r.place(s, shop, amount, amount == equalAmount && services[0] == rich[0])
+			}
 			// Let the service's second instance pick up the same order.
 			if s == services[0] && r.random.int64N(2) == 0 {
 				r.workers.Go(func() { services[1].work(o) })
@@ -257,6 +265,10 @@ func (r *senderRun) place(s *service, to ed25519.PublicKey, amount uint64, affor
 	if err != nil {
 		panic(err)
 	}
+	return r.placeMessage(s, message, affordable)
+}
+
+func (r *senderRun) placeMessage(s *service, message []byte, affordable bool) *order {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o := &order{id: len(r.orders), message: message, affordable: affordable, state: orderOpen}

@@ -131,6 +131,9 @@ func (s *service) call(p *serviceProcess, o *order, tx *block.Tx) {
 			r.c.problem("T7: order %d got an unfounded rejection: %v", o.id, err)
 			break
 		}
+		if client.IsCode(err, api.CodeMalformed) {
+			r.count("malformed")
+		}
 		r.gotRejection(tx, badNonce && !resumed)
 		if badNonce && resumed { // Without a hook, Resume leaves it to the caller to send the order again.
 			state, tx = orderOpen, nil

@@ -24,9 +24,9 @@ func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait)
 	return r.SubmitParsed(ctx, r.base.Executor.ParseRequest(txs), wait)
 }
 
-// SubmitParsed implements server.Backend. It refuses the transactions that no processor would accept, and forwards the
-// rest. If a processor does not respond, it tries another. That is safe, and gives the same result, because the nonce
-// lets a transaction take effect only once.
+// SubmitParsed implements server.Backend. It refuses the transactions that are unreadable or not signed for this chain,
+// and forwards the rest. If a processor does not respond, it tries another. That is safe, and gives the same result,
+// because the nonce lets a transaction take effect only once.
 //
 // Transactions from different clients are never batched into one request, because a gap in one client's nonces would
 // delay them all.
@@ -47,7 +47,7 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api
 	var valid []*block.Tx
 	var places []*api.Outcome
 	for i, p := range txs {
-		if p.Fault != nil {
+		if p.Tx == nil { // invalid messages are forwarded, because the nonce is checked first (PROTOCOL T4)
 			out[i].Err = submit.ClientError(p.Fault)
 			continue
 		}

@@ -52,8 +52,8 @@ func (t *Tracker) Forward(ctx context.Context, from string, s peerapi.Stamp, lis
 	}
 	txs := make([]candidate, len(raw))
 	for i, p := range t.cfg.Executor.ParseAll(raw) {
-		if err := Refusal(t.cfg.Executor, t.cfg.Chain, p); err != nil {
-			t.cfg.Logger.Warn().Err(err).Str("peer", from).Msg("refused invalid transaction forwarded by peer")
+		if p = p.FromClient(); p.Tx == nil {
+			t.cfg.Logger.Warn().Err(p.Fault).Str("peer", from).Msg("refused invalid transaction forwarded by peer")
 			continue
 		}
 		txs[i] = candidate{p.Tx, list[i].Client}

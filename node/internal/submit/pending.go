@@ -125,7 +125,8 @@ type started struct {
 	answer api.Outcome
 }
 
-// start validates the transactions and queues the valid ones for forwarding to the leader.
+// start validates the transactions and queues them for forwarding to the leader. Invalid messages are left for the
+// leader to reject, so that it does not keep the account's later transactions waiting (PROTOCOL T3, T4).
 func (t *Tracker) start(ctx context.Context, txs []chain.Parsed, wait api.Wait) []started {
 	list := make([]started, len(txs))
 	now := t.cfg.Pool.Uptime()
@@ -133,8 +134,8 @@ func (t *Tracker) start(ctx context.Context, txs []chain.Parsed, wait api.Wait) 
 	before, current := first, false
 	for i, result := range txs {
 		s := &list[i]
-		if err := Refusal(t.cfg.Executor, t.cfg.Chain, result); err != nil {
-			s.answer.Receipt, s.answer.Err = t.unparsed(ctx, result.Raw, err)
+		if result = result.FromClient(); result.Tx == nil {
+			s.answer.Err = ClientError(Refusal(t.cfg.Executor, t.cfg.Chain, result.Fault))
 			continue
 		}
 		used, r, err := t.usedNonce(ctx, result.Tx, before, 0)
@@ -155,6 +156,8 @@ func (t *Tracker) start(ctx context.Context, txs []chain.Parsed, wait api.Wait) 
 			s.answer.Receipt = r
 		case t.cfg.RequireGenesis && !result.Tx.NamesGenesis():
 			s.answer.Err = api.GenesisMissing()
+		case result.Fault != nil && wait == api.WaitAccepted: // this client would not see the leader's rejection
+			s.answer.Err = ClientError(Refusal(t.cfg.Executor, t.cfg.Chain, result.Fault))
 		default:
 			s.p = &pending{tx: result.Tx, since: now, unusedAt: before.Height(), done: make(chan struct{})}
 		}
@@ -205,49 +208,14 @@ func (t *Tracker) awaitLeader(ctx context.Context, list []started) {
 	}
 }
 
-// Refusal returns the reason for refusing a client's parsed transaction, or nil if it is acceptable. It refuses
-// transactions that only the leader may create (PROTOCOL U5, U6). A binary that is older than the chain never reports
-// a transaction as malformed, and redirects the client instead: the transaction may be valid in the newer version, or
-// may already be in the chain.
-func Refusal(ex *chain.Executor, final Chain, p chain.Parsed) error {
-	if p.Fault == nil {
-		if p.Tx.LeaderOnly() {
-			return &chain.TxError{Kind: chain.Rejected, Message: "only the leader sends " + p.Tx.Messages()[0].Type}
-		}
-		return nil
+// Refusal returns the error for an invalid transaction that is not forwarded to the leader. A binary that is older than
+// the chain never reports a transaction as malformed, and redirects the client instead: the transaction may be valid in
+// the newer version, or may already be in the chain.
+func Refusal(ex *chain.Executor, final Chain, fault *chain.TxError) error {
+	if other := execution.AskOtherNode(ex, final.State()); other != nil && fault.Kind == chain.Malformed {
+		return other
 	}
-	if p.Fault.Kind == chain.Malformed {
-		if other := execution.AskOtherNode(ex, final.State()); other != nil {
-			return other
-		}
-	}
-	return p.Fault
-}
-
-// unparsed returns the response for a transaction that Refusal has refused. For a malformed transaction, it first
-// looks for a receipt. An earlier application version may have executed the transaction, and an error would make the
-// client sign the same messages again in the new format (PROTOCOL T4).
-func (t *Tracker) unparsed(ctx context.Context, raw *block.Tx, refusal error) (api.Receipt, error) {
-	fault, ok := errors.AsType[*chain.TxError](refusal)
-	if !ok || fault.Kind != chain.Malformed {
-		return api.Receipt{}, ClientError(refusal)
-	}
-	nonce, ok := chain.ConsumedNonce(raw)
-	if !ok {
-		return api.Receipt{}, ClientError(refusal)
-	}
-	st := t.cfg.Chain.State()
-	next, err := st.Nonce(nonce.Account)
-	if err != nil {
-		return api.Receipt{}, t.cfg.Reader.ClientError(st, err)
-	}
-	if nonce.Nonce < next {
-		// If the receipt is gone, report the fault. Unlike a 409, it never counts as proof (PROTOCOL T7).
-		if r, found, err := t.receiptOfUsedNonce(ctx, raw.Hash(), nonce, 0); found || err != nil && !isGone(err) {
-			return r, err
-		}
-	}
-	return api.Receipt{}, ClientError(refusal)
+	return fault
 }
 
 // add registers the transactions of a client's batch as pending, queues them for the leader, and returns the new

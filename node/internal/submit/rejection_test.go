@@ -254,8 +254,8 @@ func TestTooHighNonceNeedsNoOldReceipts(t *testing.T) {
 // that transaction.
 func executeOldVersion(b *trackerFixture) *block.Tx {
 	old := block.SignTx(b.keys[1], bytes.ReplaceAll(b.raw(1, 0).Payload, []byte("transfer"), []byte("pay")))
-	if _, err := b.submitOne(old); err == nil {
-		b.t.Fatal("the transaction has a receipt before its block")
+	if b.Submit(b.t.Context(), b.parsed(old), api.WaitAccepted)[0].Err == nil {
+		b.t.Fatal("the transaction was accepted before its block")
 	}
 	b.finalize(b.raw(1, 0))
 	b.final[1] = block.New(b.final[1].Header, []*block.Tx{old})
@@ -274,7 +274,8 @@ func TestReceiptOfAnOldVersion(t *testing.T) {
 		t.Errorf("with the receipt on another member: %+v, %v", r, err)
 	}
 	for cause, want := range map[error]*api.Error{
-		repair.ErrReceiptGone: api.Malformed(""), repair.ErrHistoryUnavailable: api.UnknownOutcome(),
+		repair.ErrReceiptGone: api.ReceiptGone(), repair.ErrHistoryUnavailable: api.UnknownOutcome(),
+		nil: api.BadNonce(1),
 	} {
 		b.receipts = func(block.Hash) (api.Receipt, bool, error) { return api.Receipt{}, false, cause }
 		_, err := b.submitOne(old)

@@ -162,8 +162,8 @@ export class Flight {
       call.giveUp(because(`${this.#rejection!.message}; the no-op that would cancel it was refused`, this.noopRefusal));
     } else if (tx === 'rejected' && (noop === 'nonceTaken' || noop === 'receiptGone')) {
       // The nonce has been used, perhaps by this very transaction. If that happened just after the rejection, one more
-      // round reveals it. Otherwise the nodes cannot parse the transaction, for example after an upgrade, and we will
-      // never find out.
+      // round reveals it. Otherwise the nodes refuse the transaction before they check its nonce, for example because
+      // its stored signature is corrupt, and we will never find out.
       if (!this.#noopLost) {
         this.#noopLost = true;
         return 'open';
