@@ -9,7 +9,7 @@
 //
 //   - After a connection error, a truncated response, or status 429 or 5xx, the client tries the next node immediately.
 //     It backs off before it retries a node, and respects Retry-After.
-//   - If a node does not respond within twice the usual latency ([Options.Hedge]), the client also sends the request to
+//   - If a node does not respond within the hedging delay ([Options.Hedge]), the client also sends the request to
 //     the next node. The first receipt wins. After a rejection, the client waits briefly for the other attempts. Later
 //     calls start with the node that responded, so use one Client for all calls, and give it the addresses of all
 //     nodes.
@@ -21,14 +21,10 @@
 //
 // # Hedging delay
 //
-// The hedging delay is how long the client waits before it also tries the next node. It is twice the 97th percentile of
-// the last 128 latency samples, clamped to between 40 ms and 3 s. It is 250 ms until the first response arrives. Each
-// sample is the highest latency in a 100 ms window, ignoring bad_nonce responses. To keep an outage from inflating the
-// delay, it can rise above 250 ms only as far as four times the highest median of seven consecutive samples. If the
-// second node does not respond either, each further node follows after the same delay, but after at most 250 ms.
-//
-// For a single transaction, the delay is also capped at 1 s or four times the median of the latest seven samples,
-// whichever is greater. After a slow period, four fast samples therefore bring it back to at most 1 s.
+// The hedging delay is how long the client waits before it also tries the next node. It is twice the highest recent
+// latency, ignoring bad_nonce responses, and is clamped to between 40 ms and 3 s. Once that latency is a second old,
+// the next response replaces it. The delay is 250 ms until the first response arrives. If the second node does not
+// respond either, each further node follows after the same delay, but after at most 250 ms.
 //
 // The client keeps separate delays for single transactions, batches, state reads and history reads. If some of your
 // queries are much slower than the rest, use a separate Client for them. Otherwise they are needlessly sent to several

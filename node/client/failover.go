@@ -116,11 +116,7 @@ func anyNode[T any](
 // The nodes that failed just before that response are therefore tried last.
 func newCall[T any](c *Client, k kind) *call[T] {
 	r := &call[T]{client: c, kind: k, results: make(chan result[T], len(c.urls))}
-	delay := c.latencies[k].Delay
-	if k == write { // batches and queries vary too much in size
-		delay = c.latencies[k].UniformDelay
-	}
-	r.hedge = orDefault(c.opts.Hedge, delay(leastHedge))
+	r.hedge = orDefault(c.opts.Hedge, c.latencies[k].Delay(leastHedge))
 	first := int(c.next.Load())
 	for i := range c.urls {
 		r.targets = append(r.targets, &target{index: (first + i) % len(c.urls)})

@@ -142,8 +142,7 @@ func TestHedgedCalls(t *testing.T) {
 	}
 }
 
-// Slow responses raise the hedging delay to 2.4 s. Once responses are fast again, a single transaction fails over after
-// a second. A batch still gets the full delay, because it may be much larger than the batches before it.
+// Slow responses raise the hedging delay to 2.4 s. After a second of fast responses, failover is fast again.
 func TestFailoverAfterSlowResponses(t *testing.T) {
 	dead, slow, good := reply{after: silent}, reply{1200 * ms, accept}, reply{5 * ms, accept}
 	batch := func(ctx context.Context, c *client.Client, _ *block.Tx) error {
@@ -152,11 +151,10 @@ func TestFailoverAfterSlowResponses(t *testing.T) {
 	for _, way := range []struct {
 		name   string
 		submit func(context.Context, *client.Client, *block.Tx) error
-		want   time.Duration
 	}{
-		{"Submit", submitters["Submit"], 1005 * ms},
-		{"SubmitAll with one transaction", submitters["SubmitAll"], 1005 * ms},
-		{"SubmitAll with two transactions", batch, 2405 * ms},
+		{"Submit", submitters["Submit"]},
+		{"SubmitAll with one transaction", submitters["SubmitAll"]},
+		{"SubmitAll with two transactions", batch},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c, nodes := warmClient(t)
@@ -175,8 +173,8 @@ func TestFailoverAfterSlowResponses(t *testing.T) {
 			nodes.become(dead, good, good)
 			began := time.Now()
 			pay()
-			if took := time.Since(began); took != way.want {
-				t.Errorf("%s took %v, want %v", way.name, took, way.want)
+			if took := time.Since(began); took != 45*ms {
+				t.Errorf("%s took %v, want 45ms", way.name, took)
 			}
 		})
 	}

@@ -204,7 +204,7 @@ func (s *clientLab) checkBystanders(users []*user, victim *machine) {
 
 // TestFailoverAfterSlowPeriod checks the wait in a 2+3 partition that follows another fault. For a while, responses
 // took over a second, and the client's first two nodes are on the small side. Now that responses are fast again, it
-// must try the second node after a second, and must not wait that long for the third.
+// must fail over as quickly as if they had never been slow.
 func TestFailoverAfterSlowPeriod(t *testing.T) {
 	inClientLab(t, 1, ms, nil, func(s *clientLab) {
 		leader := s.leader()
@@ -232,7 +232,40 @@ func TestFailoverAfterSlowPeriod(t *testing.T) {
 		heal := s.partition(leader, s.machines[(first+1)%len(s.machines)])
 		s.call(users[0], true)
 		heal()
-		s.atMost("longest wait", longestWait(users), 1400*ms)
+		s.atMost("longest wait", longestWait(users), 600*ms)
+	})
+}
+
+// TestHedgingInSuddenOverload checks that clients that are used to a fast cluster do not multiply its load when it
+// suddenly executes only 50 payments per second.
+func TestHedgingInSuddenOverload(t *testing.T) {
+	inClientLab(t, 1, ms, nil, func(s *clientLab) {
+		users := make([]*user, 40)
+		for i := range users {
+			users[i] = s.newUser(s.machines, i%len(s.machines))
+		}
+		defer closeAll(users)
+		requestsPerPayment := func(pause time.Duration) float64 {
+			for _, u := range users {
+				s.open.Go(func() {
+					for range 8 {
+						s.call(u, true)
+						<-time.After(pause)
+					}
+				})
+			}
+			s.open.Wait()
+			return float64(s.requests.Swap(0)) / float64(s.calls.Swap(0))
+		}
+		requestsPerPayment(110 * ms)
+		for _, m := range s.machines {
+			s.work[m].Store(int64(20 * ms))
+		}
+		got := requestsPerPayment(0)
+		s.t.Logf("%.2f requests per payment", got)
+		if got > 2.2 {
+			s.t.Error("want at most 2.2")
+		}
 	})
 }
 

@@ -128,10 +128,10 @@ export class Nodes {
    * Latency is tracked per kind of request, because a slow disk delays only writes, and a search takes longer than a
    * balance read.
    */
-  readonly #reads = new Estimator('varied');
-  readonly #historyReads = new Estimator('varied');
-  readonly #writes = new Estimator('uniform');
-  readonly #batchWrites = new Estimator('varied');
+  readonly #reads = new Estimator();
+  readonly #historyReads = new Estimator();
+  readonly #writes = new Estimator();
+  readonly #batchWrites = new Estimator();
   readonly #token: string | undefined;
   readonly #onLie: (lie: VerificationError) => void;
 

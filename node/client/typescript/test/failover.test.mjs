@@ -161,9 +161,9 @@ test('two silent nodes after a slow period cost the raised delay only once', (t)
   }));
 
 for (const [name, slowInARow, fastBetween, waitMs] of [
-  ['a series of outages delays the next failover little', 1, 5, 255],
+  ['one slow response raises the delay for a second', 1, 5, 2005],
   ['a cluster that is still slow gets twice its latency', 4, 1, 2005],
-  ['a slow period delays a later failover by only a second', 4, 20, 1005],
+  ['a slow period does not delay a later failover', 4, 11, 45],
 ]) {
   test(name, (t) =>
     inVirtualTime(t, async () => {
@@ -182,17 +182,17 @@ for (const [name, slowInARow, fastBetween, waitMs] of [
     }));
 }
 
-test('slow history reads keep their long delay', (t) =>
+test('history reads fail over quickly after a slow period', (t) =>
   inVirtualTime(t, async () => {
     const nodes = new Nodes({ nodes: urls });
     const search = (ask) => nodes.agree({ history: true, ask }, forever);
     for (const ms of [1000, 5]) {
-      for (let i = 0; i < 10; i++) await search(() => sleep(ms)).then(() => sleep(100));
+      for (let i = 0; i < 11; i++) await search(() => sleep(ms)).then(() => sleep(100));
     }
     const [dead] = nodes.order;
     const began = performance.now();
     await search((node) => (node === dead ? never : sleep(5)));
-    assert.equal(performance.now() - began, 2005);
+    assert.equal(performance.now() - began, 45);
   }));
 
 test('a node that is slow once outlasts the quick refusals of nodes without the data', (t) =>
