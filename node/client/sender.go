@@ -12,7 +12,8 @@ import (
 )
 
 // ErrRejected marks a sender's final rejection: the transaction was not executed, and no node will execute it. The
-// error also wraps the [*APIError] that gives the reason, whose AppCode is the application's own error code. This is
+// error also wraps the [*APIError] that gives the reason, whose AppCode is the application's own error code, or
+// [ErrBadMessage] if the sender refused the messages without sending them or calling the [Hook]. ErrRejected is
 // the only error after which a service may close an order as failed.
 var ErrRejected = errors.New("the transaction was not executed")
 
@@ -87,7 +88,7 @@ func (s *Sender) WithHook(hook Hook) *Sender {
 func (s *Sender) Transfer(ctx context.Context, transfers ...Transfer) (Receipt, error) {
 	messages, err := transferMessages(transfers)
 	if err != nil {
-		return Receipt{}, err
+		return Receipt{}, fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	return s.Send(ctx, messages...)
 }
@@ -97,7 +98,7 @@ func (s *Sender) Transfer(ctx context.Context, transfers ...Transfer) (Receipt, 
 //   - [ErrRejected]: the rejection is final.
 //   - [*UnknownOutcomeError]: the transaction may have been executed, or may still be.
 //   - An error from the [Hook].
-//   - Any other error, such as [ErrUnavailable] or [ErrBadMessage]: nothing was executed, and nothing will be.
+//   - Any other error, such as [ErrUnavailable]: nothing was executed, and nothing will be.
 //
 // If an attempt got no response, or a hook has stored the transaction, a copy of it may still reach the cluster. Before
 // it reports a rejection, Send then consumes the nonce with a no-op, for which the account pays the application's fee.
@@ -204,8 +205,15 @@ func (s *Sender) run(ctx context.Context, c *sendCall) (Receipt, error) {
 func (s *Sender) sign(ctx context.Context, c *sendCall, next Draft) error {
 	next.MaxHeight, next.Messages = c.draft.MaxHeight, c.draft.Messages
 	tx, err := next.signSalted(s.queue.key)
-	if err != nil {
+	if errors.Is(err, ErrBadMessage) {
+		return fmt.Errorf("%w: %w", ErrRejected, err)
+	} else if err != nil {
 		return err
+	}
+	// No node reads the nonce of an oversized request, so such a transaction could never be proven dead.
+	if req, err := newTxRequest(tx); err == nil && len(req.body) > maxListBytes {
+		return fmt.Errorf("%w: request is %d bytes, limit is %d: %w", ErrRejected, len(req.body), maxListBytes,
+			ErrBadMessage)
 	}
 	if c.hook != nil {
 		if err := c.hook(ctx, c.tx, tx); err != nil {

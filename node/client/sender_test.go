@@ -274,6 +274,23 @@ func TestNothingElseProvesDeath(t *testing.T) {
 	}
 }
 
+// Messages that no node would read are rejected for good, before the hook stores them.
+func TestUnsendableMessagesAreRejected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, stored := newLedger(t, 1000), &order{}
+		s := l.newSender(t).WithHook(stored.swap)
+		_, mistyped := s.Transfer(t.Context(), client.Transfer{To: pub(2), Amount: "12.50"})
+		_, notJSON := s.Send(t.Context(), []byte("{"))
+		// The payload fits the limit, but the request escapes it a second time.
+		_, oversized := s.Send(within(t, time.Second), []byte(`{"type":"`+strings.Repeat(`\"`, block.MaxPayloadBytes/3)+`"}`))
+		for _, err := range []error{mistyped, notJSON, oversized} {
+			if !errors.Is(err, client.ErrRejected) || !errors.Is(err, client.ErrBadMessage) || stored.tx != nil {
+				t.Errorf("got %v, stored: %t", err, stored.tx != nil)
+			}
+		}
+	})
+}
+
 // Several callers share a sender during an outage. Each learns the outcome of its own payment afterwards.
 func TestEachCallResumesItsOwnTransaction(t *testing.T) {
 	for _, executed := range []bool{false, true} {

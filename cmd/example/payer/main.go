@@ -4,6 +4,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -88,7 +89,8 @@ func pay(ctx context.Context, db *sql.DB, sender *client.Sender, o order) (state
 	default: // for example an unknown outcome, or an error from the hook
 		return "", err
 	}
-	return state, swap(ctx, db, o.id, latest, latest, state)
+	// An oversized order is rejected before it has a transaction.
+	return state, swap(ctx, db, o.id, latest, cmp.Or(latest, &block.Tx{}), state)
 }
 
 // payOpenOrders pays all open orders concurrently, so that they share blocks.

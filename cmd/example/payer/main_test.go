@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -104,6 +105,12 @@ func TestCrashBeforeRecordingTheReceipt(t *testing.T) {
 		}
 		f.finish("paid", "5")
 	})
+}
+
+func TestMistypedOrderIsRejected(t *testing.T) {
+	for _, amount := range []string{"12.50", strings.Repeat("1", block.MaxPayloadBytes)} {
+		withOrder(t, amount, func(f fixture) { f.finish("rejected", "") })
+	}
 }
 
 func TestTwoCopiesReadTheSameOrder(t *testing.T) {

@@ -9,7 +9,7 @@ import type { Application, Receipt, Transaction } from './types.js';
 
 /** Limits for a single request. A node may be configured to accept fewer bytes. */
 export const maxBatchLength = 512;
-const maxBatchBytes = 1 << 20;
+export const maxBatchBytes = 1 << 20;
 const maxBatchResponseChars = 128 << 20;
 
 export type Outcome<A extends Application = any> = PromiseSettledResult<Receipt<A>>;

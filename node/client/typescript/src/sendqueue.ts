@@ -4,8 +4,8 @@
 // Its safety rests on one rule (T7 in raftify/PROTOCOL.md). A transaction is dead once a different transaction has used
 // its nonce. Messages are signed again only if their transaction is dead. Likewise, if a copy of a transaction may
 // exist elsewhere, it is reported as rejected only once it is dead.
-import { maxBatchLength } from './batch.js';
-import { UnavailableError, check, messageOf } from './errors.js';
+import { encode, maxBatchBytes, maxBatchLength } from './batch.js';
+import { ApiError, RejectedError, UnavailableError, messageOf } from './errors.js';
 import { Call, Flight, because } from './flight.js';
 import { child, pause } from './http.js';
 import { RawJSON, stringify } from './json.js';
@@ -32,6 +32,9 @@ const minTimeLeftMs = 3 * maxHookMs;
 const roundsWithoutBackoff = 2;
 /** The shortest interval at which a call checks its deadline while the clock is stopped. */
 const deadlinePollMs = 20;
+
+/** Rejects a call before it is stored. No node would read its nonce, so its transaction could never be proven dead. */
+const unsendable = (reason: string) => new RejectedError(new ApiError(400, 'malformed', reason));
 
 /** A clock that is paused during signing, because a wallet may wait a long time for its user. */
 class Clock {
@@ -87,7 +90,9 @@ export class SendQueue {
   }
 
   async send(messages: object[], { maxHeight, hook, signal }: SendOptions): Promise<Receipt<any>> {
-    check(messages.length > 0, 'a transaction needs a message');
+    if (messages.length === 0) throw unsendable('a transaction needs a message');
+    if (maxHeight && !(/^\d+$/.test(stringify(maxHeight)) && maxHeight < 2 ** 64))
+      throw unsendable(`maxHeight ${stringify(maxHeight)} is not an unsigned 64-bit integer`);
     // Encode them now, because the caller may change the objects while the call waits.
     const call = new Call({ messages: messages.map((m) => new RawJSON(stringify(m))), max_height: maxHeight }, hook);
     this.#unsigned.push(call);
@@ -219,6 +224,7 @@ export class SendQueue {
   async #store(call: Call, tx: Transaction, draft: Draft): Promise<void> {
     const { hook } = call;
     try {
+      if (encode(tx).bytes > maxBatchBytes) throw unsendable(`the transaction exceeds ${maxBatchBytes} bytes`);
       if (hook) {
         call.storing = new AbortController();
         await hook(call.signed?.tx, tx, call.storing.signal);

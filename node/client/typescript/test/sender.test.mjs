@@ -222,6 +222,26 @@ for (const liar of urls.slice(0, 2)) {
   });
 }
 
+test('a call that no node would read is rejected before it is stored', async (t) => {
+  const sender = new Model(t).sender();
+  const hook = () => assert.fail('the transaction was stored');
+  for (const [messages, maxHeight] of [[[]], [[{ type: 'x'.repeat(1 << 20) }]], [pay(1), 1.5], [pay(1), -1]]) {
+    await assert.rejects(sender.send(messages, { hook, maxHeight }), { name: 'RejectedError', code: 'malformed' });
+  }
+  await sender.send(pay(1), { maxHeight: 2n ** 64n - 1n });
+});
+
+test('a malformed order is rejected for good after it loses its nonce', async (t) => {
+  const model = new Model(t);
+  const rival = await signed(0, pay(1));
+  model.respond = (_, sent, execute) => {
+    if (model.executed.length === 0 && sent.payload.includes('noop')) model.executed.push(rival);
+    return model.executed.length === 0 ? refusal(400, 'malformed') : execute();
+  };
+  await assert.rejects(model.sender().send(pay('12.50'), { hook() {} }), { name: 'RejectedError', code: 'malformed' });
+  assert.deepEqual(model.executed, [rival]);
+});
+
 test('concurrent resumes need no no-ops', async (t) => {
   const model = new Model(t);
   const sender = model.sender();
