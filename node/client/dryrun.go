@@ -45,7 +45,7 @@ func (s *Sender) DryRun(ctx context.Context, messages ...json.RawMessage) (DryRu
 	if err != nil {
 		return DryRun{}, err
 	}
-	draft.Messages = messages
+	draft.Messages, draft.MaxHeight = messages, s.maxHeight
 	tx, err := draft.signSalted(s.queue.key) // the salt counts towards fees that depend on the size
 	if err != nil {
 		return DryRun{}, err

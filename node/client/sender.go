@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -69,8 +70,10 @@ type Hook func(ctx context.Context, previous, next *block.Tx) error
 // unknown permanently. On such a chain, include an order ID in your messages and have the application reject
 // duplicates.
 type Sender struct {
-	queue *sendQueue
-	hook  Hook
+	queue     *sendQueue
+	hook      Hook
+	maxHeight block.Height
+	observe   func(hash block.Hash, nonce uint64, salt string)
 }
 
 // NewSender returns a sender for key's account, on the chain that [Client.Chain] returns.
@@ -81,7 +84,29 @@ func (c *Client) NewSender(key PrivateKey) *Sender {
 // WithHook returns a sender whose calls use hook. The new sender shares its batches with s and is cheap to create, so
 // you can create one for each order.
 func (s *Sender) WithHook(hook Hook) *Sender {
-	return &Sender{queue: s.queue, hook: hook}
+	derived := *s
+	derived.hook = hook
+	return &derived
+}
+
+// WithMaxHeight returns a sender whose transactions cannot execute above the given height. Zero means no limit.
+// Resumed transactions keep their own limit. The new sender shares its batches with s.
+func (s *Sender) WithMaxHeight(height block.Height) *Sender {
+	derived := *s
+	derived.maxHeight = height
+	return &derived
+}
+
+// WithObserver returns a sender that calls observe before it sends a newly signed transaction, including a replacement
+// but not a no-op. The new sender shares its batches with s. observe runs on the caller's goroutine, and must not call
+// the sender.
+//
+// Use it for logging. Unlike a [Hook], an observer does not make the sender cancel a rejected transaction with a no-op,
+// so never resend an observed transaction after its rejection.
+func (s *Sender) WithObserver(observe func(hash block.Hash, nonce uint64, salt string)) *Sender {
+	derived := *s
+	derived.observe = observe
+	return &derived
 }
 
 // Transfer sends transfers as one transaction. It returns the same errors as [Sender.Send].
@@ -108,7 +133,7 @@ func (s *Sender) Transfer(ctx context.Context, transfers ...Transfer) (Receipt, 
 // recorded its bytes could resubmit it until the account uses the nonce. If other calls in the batch have higher
 // nonces, the sender fills the rejected nonce with a no-op, which delays those calls by one block.
 func (s *Sender) Send(ctx context.Context, messages ...json.RawMessage) (Receipt, error) {
-	c := newSendCall(Draft{Messages: messages}, nil)
+	c := newSendCall(Draft{Messages: messages, MaxHeight: s.maxHeight}, nil)
 	c.genuine, c.replaceable = true, true
 	return s.run(ctx, c)
 }
@@ -204,7 +229,8 @@ func (s *Sender) run(ctx context.Context, c *sendCall) (Receipt, error) {
 // sign signs a new transaction for the call, using the chain and nonce in next, and passes it to the hook.
 func (s *Sender) sign(ctx context.Context, c *sendCall, next Draft) error {
 	next.MaxHeight, next.Messages = c.draft.MaxHeight, c.draft.Messages
-	tx, err := next.signSalted(s.queue.key)
+	next.Salt = rand.Text()
+	tx, err := next.Sign(s.queue.key)
 	if errors.Is(err, ErrBadMessage) {
 		return fmt.Errorf("%w: %w", ErrRejected, err)
 	} else if err != nil {
@@ -219,6 +245,9 @@ func (s *Sender) sign(ctx context.Context, c *sendCall, next Draft) error {
 		if err := c.hook(ctx, c.tx, tx); err != nil {
 			return fmt.Errorf("store the transaction: %w", err)
 		}
+	}
+	if s.observe != nil {
+		s.observe(tx.Hash(), next.Nonce, next.Salt)
 	}
 	c.draft, c.tx, c.stored = next, tx, c.hook != nil
 	return nil

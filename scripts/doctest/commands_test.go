@@ -155,6 +155,7 @@ func run(t *testing.T, prepare string, commands []command) {
 	if err != nil {
 		t.Errorf("%v: %s", err, stderr.String())
 	}
+	out = regexp.MustCompile(`sending: .*\n`).ReplaceAll(out, nil) // the guides omit the tx commands' resend flags
 	outputs := strings.Split(string(out), mark)[1:]
 	for i, got := range outputs {
 		if !commands[i].matches(got) {

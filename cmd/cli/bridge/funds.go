@@ -152,17 +152,20 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 			if err != nil {
 				return command.IgnoreNotSent(err)
 			}
-			out := withdrawn{Receipt: receipt, Result: "open"}
+			out := withdrawn{Outcome: "final", Receipt: receipt, Result: "open"}
 			if out.ID, err = withdrawalOf(receipt); err != nil {
-				return err
+				return command.UnknownOutcomeError{Err: err}
 			}
 			if follow {
 				if out.Result, err = awaitClosed(cmd.Context(), &tx, receipt, m.Bridge, out.ID); err != nil {
-					return fmt.Errorf("withdrawal %d is still open: %w", out.ID, err)
+					out.Result, err = "open", fmt.Errorf("withdrawal %d is still open: %w", out.ID, err)
 				}
 			}
-			return output.Result(cmd, tx.AsJSON, out, "withdrawal %d of bridge %s is %s\n", out.ID, m.Bridge,
-				out.Result)
+			if err := errors.Join(err, output.Result(cmd, tx.AsJSON, out, "withdrawal %d of bridge %s is %s\n", out.ID,
+				m.Bridge, out.Result)); err != nil {
+				return command.UnknownOutcomeError{Err: err} // status 1 would invite a second withdrawal
+			}
+			return nil
 		},
 	}
 	tx.Add(cmd, p)
@@ -179,8 +182,9 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 // withdrawn is the JSON output of `tx withdraw`.
 type withdrawn struct {
 	client.Receipt
-	ID     uint64 `json:"withdrawal"`
-	Result string `json:"result"` // open, paid or returned
+	Outcome string `json:"outcome"` // of the transaction; always final
+	ID      uint64 `json:"withdrawal"`
+	Result  string `json:"result"` // open, paid or returned
 }
 
 // withdrawalOf returns the id of the withdrawal that a transaction has opened.

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
 )
 
 // Main runs the command given in os.Args and exits the process. name is the name of the binary, and versions lists the
@@ -55,6 +56,9 @@ func (p *Program) printError(stderr io.Writer, err error) int {
 		return int(status)
 	}
 	_, _ = fmt.Fprintln(stderr, terminal.ErrorPrefix()+p.Name+": "+oneLine(err))
+	if errors.As(err, new(UnknownOutcomeError)) || errors.Is(err, client.ErrUnknownOutcome) {
+		return statusUnknownOutcome
+	}
 	return 1
 }
 

@@ -3,8 +3,6 @@ package command
 import (
 	"cmp"
 	"context"
-	"crypto/ed25519"
-	"crypto/rand"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -20,11 +18,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/cmd/cli/internal/flagset"
 	"github.com/baton-ha/baton/cmd/cli/internal/operator"
-	"github.com/baton-ha/baton/cmd/cli/internal/output"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/raftify/shellquote"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -230,73 +225,6 @@ func (f *TxFlags) addDryRun(cmd *cobra.Command) {
 		"do not send the transaction; print the events and balance changes that it would cause")
 }
 
-// TxLong is the help paragraph shared by all commands that send a transaction.
-const TxLong = "The transaction executes at most once. If the connection is lost or the leader changes, the same\n" +
-	"signed transaction is resent to the next node until it is final. The receipt identifies its block."
-
-// send signs a transaction containing message, resends it until it is final, and prints the receipt.
-func (f *TxFlags) send(cmd *cobra.Command, message json.RawMessage) error {
-	receipt, err := f.Submit(cmd, message)
-	if err != nil {
-		return IgnoreNotSent(err)
-	}
-	return f.printReceipt(cmd, receipt)
-}
-
-func (f *TxFlags) printReceipt(cmd *cobra.Command, receipt client.Receipt) error {
-	return output.Result(cmd, f.AsJSON, receipt, "final: transaction %s has index %d in block %d (%s)\n",
-		receipt.Hash, receipt.Index, receipt.Height, receipt.BlockHash)
-}
-
-// Submit signs a transaction containing message, and resends it until it is final. With --save or --dry-run it does
-// not send the transaction, and returns an error that [IgnoreNotSent] recognizes.
-func (f *TxFlags) Submit(cmd *cobra.Command, message json.RawMessage) (client.Receipt, error) {
-	if f.salt != "" && !cmd.Flags().Changed("nonce") {
-		return client.Receipt{}, errors.New(
-			"--salt requires --nonce: with a new nonce, this would be a new transaction")
-	}
-	keys, err := f.keys()
-	if err != nil {
-		return client.Receipt{}, err
-	}
-	if f.API.chain, err = f.chain(); err != nil {
-		return client.Receipt{}, err
-	}
-	ctx, c, done, err := f.API.Open(cmd.Context())
-	if err != nil {
-		return client.Receipt{}, err
-	}
-	defer done()
-	signed, err := c.Chain(ctx)
-	if err != nil {
-		return client.Receipt{}, fmt.Errorf("read the chain id: %w", err)
-	}
-	if !cmd.Flags().Changed("nonce") {
-		if f.nonce, err = nextNonce(ctx, c, keys.Account); err != nil {
-			return client.Receipt{}, err
-		}
-		f.salt = rand.Text() // keeps this transaction distinct from an identical command that read the same nonce
-	}
-	tx, err := client.Draft{
-		Chain: signed, Nonce: f.nonce, MaxHeight: block.Height(f.maxHeight), Salt: f.salt,
-		Messages: []json.RawMessage{message},
-	}.Sign(keys)
-	if err != nil {
-		return client.Receipt{}, err
-	}
-	if f.dryRun {
-		return client.Receipt{}, f.printDryRun(ctx, cmd, c, tx)
-	}
-	if f.Save != "" {
-		return client.Receipt{}, saveTx(cmd, f.Save, tx)
-	}
-	receipt, err := c.Submit(ctx, tx)
-	if err != nil {
-		return client.Receipt{}, f.withHint(err)
-	}
-	return receipt, nil
-}
-
 // chain returns the chain ID and genesis hash given by --chain-id and --genesis. The client asks the nodes for
 // whichever is left empty.
 func (f *TxFlags) chain() (client.Chain, error) {
@@ -321,49 +249,6 @@ func (f *TxFlags) chain() (client.Chain, error) {
 			operator.WhereGenesisIs)
 	}
 	return known, err
-}
-
-func nextNonce(ctx context.Context, c *client.Client, pub ed25519.PublicKey) (uint64, error) {
-	account, err := c.Account(ctx, pub)
-	if err != nil {
-		return 0, fmt.Errorf("read the account's nonce: %w", err)
-	}
-	return account.Nonce, nil
-}
-
-// firstAttemptHint is appended to the advice to resend a transaction. The second run of the command knows nothing
-// about the first, so it could report a rejection even though the first attempt can still execute.
-const firstAttemptHint = "even if the repeat is rejected, this attempt may still execute until its nonce is used"
-
-// resendFlags returns the flags with which the same command produces the same transaction again.
-func (f *TxFlags) resendFlags() string {
-	if f.salt == "" {
-		return fmt.Sprintf("--nonce %d", f.nonce)
-	}
-	return fmt.Sprintf("--nonce %d --salt %s", f.nonce, shellquote.Word(f.salt))
-}
-
-// withHint appends advice on how to retry safely to an error from submitting a transaction.
-func (f *TxFlags) withHint(err error) error {
-	switch {
-	case errors.Is(err, client.ErrUnknownOutcome):
-		return fmt.Errorf("%w; repeat the same command with %s to learn the outcome; %s", err, f.resendFlags(),
-			firstAttemptHint)
-	case errors.Is(err, client.ErrEarlierAttempt):
-		return fmt.Errorf("%w; to try again without paying twice, repeat the same command with %s", err,
-			f.resendFlags())
-	case client.IsCode(err, api.CodeReceiptGone):
-		return fmt.Errorf("%w; check the balances, or search an export of the old blocks for nonce %d", err, f.nonce)
-	case client.IsCode(err, api.CodeBadNonce) && f.salt == "":
-		return fmt.Errorf("%w; nonce %d is used, or a lower nonce is missing. If you ran this command before "+
-			"without --nonce, that run may have succeeded: repeat it with the --salt that it printed, or check the "+
-			"account before you pay again", err, f.nonce)
-	case client.IsCode(err, api.CodeBadNonce):
-		return fmt.Errorf("%w; another transaction of this account has used nonce %d, or an earlier one is missing",
-			err, f.nonce)
-	default:
-		return err
-	}
 }
 
 func newTxSendCmd(p *Program) *cobra.Command {

@@ -124,7 +124,7 @@ func TestResendAfterUnknownOutcome(t *testing.T) {
 		first.Store(tx)
 		timeOut(w, tx)
 	}}
-	message := refused(t, transfer(slow, "--timeout", "2s")...)
+	_, _, message := clitest.Run(t, batonProgram(), transfer(slow, "--timeout", "2s")...)
 	flags := strings.Fields(regexp.MustCompile(`--nonce \d+ --salt \w+`).FindString(message))
 
 	well := &fakeNode{t: t, answer: final(t)}
@@ -134,6 +134,32 @@ func TestResendAfterUnknownOutcome(t *testing.T) {
 		t.Errorf("first %s, resent with %q %s, second payment %s", first.Load().Hash(), flags, resent, second)
 	}
 	clitest.MustHave(t, refused(t, transfer(well, "--salt", "x")...), "--salt requires --nonce")
+}
+
+// A command that loses its nonce signs a replacement with the same --max-height, and prints flags that resend it.
+func TestTransferReplacesDeadTransaction(t *testing.T) {
+	var taken atomic.Bool
+	node := &fakeNode{t: t, answer: func(w http.ResponseWriter, tx *block.Tx) {
+		if taken.Swap(true) {
+			final(t)(w, tx)
+		} else {
+			clitest.Reply(t, w, http.StatusConflict, api.BadNonce(8).Body())
+		}
+	}}
+	file, _ := newKeyFile(t)
+	args := []string{
+		"tx", "transfer", "--api", clitest.Serve(t, node.serve), "--key", file, "--to", receiver, "--amount", "5",
+		"--max-height", "99",
+	}
+	status, _, stderr := clitest.Run(t, batonProgram(), args...)
+	flags := regexp.MustCompile(`--nonce \d+ --salt \w+`).FindAllString(stderr, -1)
+	if status != 0 || len(flags) != 2 {
+		t.Fatalf("status %d: %s", status, stderr)
+	}
+	good(t, append(args, strings.Fields(flags[1])...)...)
+	if node.txs[2].Hash() != node.txs[1].Hash() {
+		t.Errorf("resent %s, want %s", node.txs[2].Payload, node.txs[1].Payload)
+	}
 }
 
 func TestSendAnyMessage(t *testing.T) {
@@ -158,37 +184,50 @@ func TestTransferTriesTheOtherNodes(t *testing.T) {
 	}
 }
 
-func TestTransferRefusals(t *testing.T) {
+func TestTransferOutcomes(t *testing.T) {
 	file, _ := newKeyFile(t)
 	args := func(url string, more ...string) []string {
 		return append([]string{"tx", "transfer", "--api", url, "--key", file, "--to", receiver, "--amount", "5"},
 			more...)
 	}
+	overdraft := refusal(t, http.StatusUnprocessableEntity, api.CodeRejected, "balance is 3,\n5 is more")
+	badNonce := refusal(t, http.StatusConflict, api.CodeBadNonce, "nonce 7 is used")
+	tooSlow := refusal(t, http.StatusGatewayTimeout, api.CodeUnknownOutcome, "took too long")
+	noLeader := refusal(t, http.StatusServiceUnavailable, api.CodeNoLeader, "no leader")
+	gone := refusal(t, http.StatusGone, api.CodeReceiptGone, "pruned")
+	badToken := refusal(t, http.StatusUnauthorized, api.CodeBadToken, "expired")
 	for name, tt := range map[string]struct {
-		answer func(w http.ResponseWriter, tx *block.Tx)
-		want   []string
+		answer         func(w http.ResponseWriter, tx *block.Tx)
+		flags, outcome string
+		status         int
+		want           []string
 	}{
-		"rejected": {
-			refusal(t, http.StatusUnprocessableEntity, api.CodeRejected, "balance is 3,\n5 is more"),
-			[]string{"rejected", "balance is 3,; 5 is more"},
-		},
-		"nonce": {
-			refusal(t, http.StatusConflict, api.CodeBadNonce, "nonce 7 is used"),
-			[]string{"bad_nonce", "nonce 7"},
-		},
-		"unknown outcome": {
-			refusal(t, http.StatusGatewayTimeout, api.CodeUnknownOutcome, "took too long"),
-			[]string{"outcome", "--nonce 7 --salt "},
-		},
+		"final":                 {final(t), "", "final", 0, nil},
+		"rejected":              {overdraft, "", "rejected", 1, []string{"rejected", "balance is 3,; 5 is more"}},
+		"nonce":                 {badNonce, "--nonce 7", "rejected", 1, []string{"bad_nonce", "--salt that it printed"}},
+		"unknown outcome":       {tooSlow, "--timeout 2s", "unknown", 3, []string{"command with --nonce 7 --salt "}},
+		"receipt gone":          {gone, "", "unknown", 3, []string{"check the balances"}},
+		"receipt gone, --nonce": {gone, "--nonce 7", "unknown", 3, []string{"check the balances"}},
+		"refused request":       {badToken, "", "not_sent", 1, []string{"bad_token"}},
+		"refused resend":        {badToken, "--nonce 7 --salt x", "unknown", 3, []string{"bad_token"}},
 		"no leader": {
-			refusal(t, http.StatusServiceUnavailable, api.CodeNoLeader, "no leader"),
-			[]string{"no node accepted the request", "no_leader"},
+			noLeader, "--nonce 7 --timeout 2s", "not_sent", 1, []string{"no node accepted the request", "no_leader"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			node := &fakeNode{t: t, answer: tt.answer}
-			clitest.MustHave(t, refused(t, args(clitest.Serve(t, node.serve), "--timeout", "2s")...), tt.want...)
+			status, stdout, stderr := clitest.Run(t, batonProgram(),
+				args(clitest.Serve(t, node.serve), strings.Fields("--json "+tt.flags)...)...)
+			clitest.MustHave(t, stderr, append(tt.want, "resend with --nonce 7")...)
+			var got txFailure
+			clitest.ReadJSON(t, stdout, &got)
+			node.mu.Lock()
+			defer node.mu.Unlock()
+			// A second transaction would be a no-op, which costs a fee.
+			if status != tt.status || got.Outcome != tt.outcome || len(node.txs) != 1 || got.Hash != node.txs[0].Hash() {
+				t.Errorf("status %d after %d transactions: %s", status, len(node.txs), stdout)
+			}
 		})
 	}
 	url := closedURL()

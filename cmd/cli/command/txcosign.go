@@ -29,7 +29,7 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 		Long: "cosign reads a transaction saved with --save, prints each of its fields to stderr, and asks for\n" +
 			"confirmation before adding your signature to the file. This works offline. With --api, it sends\n" +
 			"the signed transaction instead of updating the file. A dry run does not send your signature, so it\n" +
-			"does not ask for confirmation.",
+			"does not ask for confirmation. If the outcome is unknown, the exit status is 3: repeat the command.",
 		Example: "  baton tx cosign payment.json --api http://127.0.0.1:7002 --key second.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var req api.TxRequest
@@ -57,7 +57,7 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 				return err
 			}
 			if len(tx.API.urls) == 0 {
-				return IgnoreNotSent(saveTx(cmd, args[0], signed))
+				return IgnoreNotSent(tx.saveTx(cmd, args[0], signed))
 			}
 			ctx, c, done, err := tx.API.Open(cmd.Context())
 			if err != nil {
@@ -65,13 +65,11 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 			}
 			defer done()
 			if tx.dryRun {
-				return IgnoreNotSent(tx.printDryRun(ctx, cmd, c, signed))
+				return IgnoreNotSent(tx.reportFailure(cmd, txFailure{}, tx.printDryRun(ctx, cmd, c, signed)))
 			}
 			receipt, err := c.Submit(ctx, signed)
-			if errors.Is(err, client.ErrUnknownOutcome) {
-				return fmt.Errorf("%w; %s", err, firstAttemptHint)
-			} else if err != nil {
-				return err
+			if err != nil {
+				return tx.reportFailure(cmd, txFailure{Hash: signed.Hash()}, err)
 			}
 			return tx.printReceipt(cmd, receipt)
 		},

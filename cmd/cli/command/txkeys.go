@@ -129,11 +129,11 @@ func (f *TxFlags) keys() (keys client.AccountKeys, err error) {
 var errNotSent = errors.New("the transaction was not sent")
 
 // saveTx writes tx to file in the format of an API request body. On success it returns errNotSent.
-func saveTx(cmd *cobra.Command, file string, tx *block.Tx) error {
+func (f *TxFlags) saveTx(cmd *cobra.Command, file string, tx *block.Tx) error {
 	if err := writeJSONFile(file, api.NewTxRequest(tx)); err != nil {
 		return err
 	}
-	if err := output.Text(cmd,
+	if err := output.Result(cmd, f.AsJSON, map[string]any{"outcome": "saved", "hash": tx.Hash()},
 		"not sent: %s contains transaction %s; use `tx cosign` to add a signature, with --api to send it\n",
 		file, tx.Hash()); err != nil {
 		return err

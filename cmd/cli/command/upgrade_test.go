@@ -169,7 +169,8 @@ func TestUpgradeMistakes(t *testing.T) {
 		t.Helper()
 		before := status()
 		code, stdout, stderr := u.newer.run(t, args...)
-		if code != 1 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, want) {
+		errorLines := strings.Count(stderr, "\n") - strings.Count(stderr, "sending: ")
+		if code != 1 || errorLines != 1 || !strings.Contains(stderr, want) {
 			t.Errorf("%v: status %d, %s%s, want %q", args, code, stdout, stderr, want)
 		}
 		if after := status(); after != before {

@@ -24,10 +24,18 @@ func Run(t *testing.T, p Program, args ...string) (code int, stdout, stderr stri
 	var out, errs bytes.Buffer
 	code = p.Execute(t.Context(), args, &out, &errs)
 	verdict := len(args) > 0 && (args[0] == "status" || args[0] == "doctor") && out.Len() > 0
-	if (code == 0 || verdict) != (errs.Len() == 0) {
+	if (code == 0 || verdict) != (withoutResendFlags(errs.String()) == "") {
 		t.Errorf("baton %v: status %d with stderr %q", args, code, errs.String())
 	}
 	return code, out.String(), errs.String()
+}
+
+// withoutResendFlags removes the lines that a tx command prints before it sends a transaction, which are not errors.
+func withoutResendFlags(stderr string) string {
+	for strings.HasPrefix(stderr, "sending: ") {
+		_, stderr, _ = strings.Cut(stderr, "\n")
+	}
+	return stderr
 }
 
 // Good runs a command that must succeed, and returns its stdout.
@@ -47,6 +55,7 @@ func Refused(t *testing.T, p Program, args ...string) string {
 	if code != 1 {
 		t.Errorf("baton %v: status %d, stdout %q", args, code, stdout)
 	}
+	stderr = withoutResendFlags(stderr)
 	if strings.Count(stderr, "\n") != 1 || !strings.HasSuffix(stderr, "\n") || !strings.HasPrefix(stderr, "baton: ") {
 		t.Errorf("baton %v: stderr is not one line: %q", args, stderr)
 	}
