@@ -50,6 +50,9 @@ func (e *UnknownOutcomeError) Is(target error) bool {
 // still holds the last transaction of your call, and do so before you report the rejection to anyone. Until then,
 // another instance may replace the transaction and pay the order.
 //
+// The hook must commit before it returns. If it writes inside a longer database transaction, a crash rolls back the
+// write after next was sent, and the order is paid twice.
+//
 // If the hook fails, next is not sent and the call returns the hook's error. That error says nothing about the order,
 // because the write may have been committed, or another instance may have taken over. Read the order again and resume
 // it.
@@ -64,7 +67,7 @@ type Hook func(ctx context.Context, previous, next *block.Tx) error
 //
 // Each call signs its own transaction, with a random salt. Several processes can share an account. If another
 // transaction takes a call's nonce, the call signs its messages again, but only once it has proof that its own
-// transaction can never be executed.
+// transaction can never be executed. On a busy account, a slow process can lose every such race and starve.
 //
 // That proof depends on the receipts. If the nodes prune receipts, the outcome of a call that loses its nonce remains
 // unknown permanently. On such a chain, include an order ID in your messages and have the application reject

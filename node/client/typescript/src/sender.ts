@@ -12,7 +12,7 @@ export interface SenderOptions {
 }
 
 export interface ResumeOptions extends CallOptions {
-  /** Stores each transaction that this call signs, before it is sent. */
+  /** Stores each transaction that this call signs, before it is sent. It must commit before it returns. */
   hook?: Hook;
 }
 
