@@ -8,8 +8,8 @@ import (
 
 // OnAdmit returns a [Handler] that calls admit for each client transaction before its messages run. That includes
 // built-in messages such as [AddKey] and [Noop], and withdrawals to another chain. Use it to charge a fee, enforce an
-// allowlist, or pause the chain. An App registers at most one such function, and gets [AdmitDefault] if it registers
-// none. It is modeled on the AnteHandler of the Cosmos SDK.
+// allowlist, or pause the chain. An App registers at most one such function. It runs after the built-in spam
+// protection (see [AdmitEmptyAccounts]), and is modeled on the AnteHandler of the Cosmos SDK.
 //
 //	chain.Handlers{chain.OnAdmit(chargeFee), chain.On("buy", buy)}
 //
@@ -41,12 +41,19 @@ var (
 	errNewAccount = errors.New("only an account that holds a balance or has used a nonce can send a no-op")
 )
 
-// AdmitDefault admits every transaction, with two exceptions for accounts that hold no balance: they cannot change
-// their keys, and they cannot send a [Noop] as their first transaction. These messages never reach the App's handlers,
-// so anybody could otherwise generate keys and fill the chain with them. The App must return the error unchanged.
-func AdmitDefault(ctx *Context, tx TxInfo) error {
+// AdmitEmptyAccounts returns a [Handler] that turns off the built-in spam protection.
+//
+// By default, an account that holds no balance cannot change its keys, and cannot send a [Noop] as its first
+// transaction. These messages never reach the App's handlers, so anybody could otherwise generate keys and fill the
+// chain with them. If your users hold no balances, turn the protection off and restrict the senders with [OnAdmit]:
+//
+//	chain.Handlers{chain.AdmitEmptyAccounts(), chain.OnAdmit(checkAllowlist), chain.On("vote", vote)}
+func AdmitEmptyAccounts() Handler { return Handler{dueOnly: true, admitsEmpty: true} }
+
+// checkEmptyAccount is the spam protection that [AdmitEmptyAccounts] turns off.
+func checkEmptyAccount(ctx *Context, messages []Message) error {
 	var refusal error
-	for _, m := range tx.Messages {
+	for _, m := range messages {
 		if _, changesKeys := m.own.(*KeyMessage); changesKeys {
 			refusal = errNoFunds
 		} else if m.Type == Noop && ctx.tx.nonce == 0 {
@@ -65,17 +72,23 @@ func AdmitDefault(ctx *Context, tx TxInfo) error {
 	return err
 }
 
-// admit runs the App's admission check for the current transaction. It skips messages that require a role, such as
-// upgrade messages, because the chain authorizes their senders itself.
+// admit runs the spam protection and then the App's admission check for the current transaction. It skips messages
+// that require a role, such as upgrade messages, because the chain authorizes their senders itself.
 func (ex *execution) admit(ctx *Context, messages []Message) error {
 	if messages[0].ofRole {
 		return nil
 	}
-	admit := ex.code.admit
-	if admit == nil {
-		admit = AdmitDefault
-	}
-	return ex.callApp(func() error { return admit(ctx, TxInfo{Messages: messages, Bytes: len(ctx.tx.raw.Payload)}) })
+	return ex.callApp(func() error {
+		if !ex.code.admitsEmpty { // checked first, because a fee may take the account's whole balance
+			if err := checkEmptyAccount(ctx, messages); err != nil {
+				return err
+			}
+		}
+		if ex.code.admit == nil {
+			return nil
+		}
+		return ex.code.admit(ctx, TxInfo{Messages: messages, Bytes: len(ctx.tx.raw.Payload)})
+	})
 }
 
 // admitOf returns the admission check of an App, or nil if it has none. An App that embeds [Ledger] charges the

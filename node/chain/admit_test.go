@@ -21,6 +21,29 @@ func wantOutcomes(t *testing.T, results []TxResult, want ...string) {
 	}
 }
 
+func admitAll(*Context, TxInfo) error { return nil }
+
+func TestSpamProtectionIsExplicit(t *testing.T) {
+	paused := OnAdmit(func(*Context, TxInfo) error { return Reject("paused", "the chain is paused") })
+	for name, c := range map[string]struct {
+		app  App
+		want string
+	}{
+		"OnAdmit keeps it":   {newHooked(LedgerVersion, OnAdmit(admitAll)), "holds a balance"},
+		"turned off":         {newHooked(LedgerVersion, AdmitEmptyAccounts()), ""},
+		"renamed":            {Renamed(newHooked("0", AdmitEmptyAccounts()), []string{LedgerVersion})[0], ""},
+		"OnAdmit still runs": {newHooked(LedgerVersion, AdmitEmptyAccounts(), paused), "paused"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e, s := newChain(t, testGenesis(nil), c.app)
+			_, _, results, err := e.Build(s, BuildSpec{}, mustParse(t, e,
+				newWallet(7).messages(0, 0, setThresholdJSON), newWallet(8).messages(0, 0, `{"type":"noop"}`)))
+			must(t, err)
+			wantOutcomes(t, results, c.want, c.want)
+		})
+	}
+}
+
 func TestKeysNeedABalance(t *testing.T) {
 	ws, stranger := newWallets(1), newWallet(7)
 	for _, app := range []App{Ledger{}, struct{ App }{Ledger{}}} { // the second App has no Admit hook
@@ -110,7 +133,7 @@ func brokenAdmitChain(t *testing.T) (*Executor, *State, []*Tx) {
 	return e, s, mustParse(t, e,
 		processor.messages(0, 0, `{"type":"propose_upgrade","version":"2"}`),
 		listener.messages(0, 0, `{"type":"confirm_upgrade","version":"2","proposed_at":1}`),
-		listener.messages(1, 0, setThresholdJSON),
+		listener.messages(1, 0, `{"type":"noop"}`),
 		processor.messages(1, 0, `{"type":"initiate_upgrade","version":"2"}`))
 }
 
@@ -131,8 +154,9 @@ func TestLedgerFee(t *testing.T) {
 			t.Fatalf("%d bytes", len(large.Payload))
 		}
 		_, next, results := mustBuild(t, e, s, mustParse(t, e, ws[0].transfer(0, ws[1].pub, "994"),
-			ws[0].transfer(0, ws[1].pub, "993"), large, newWallet(7).messages(0, 0, setThresholdJSON))...)
-		wantOutcomes(t, results, "insufficient funds", "", "", "fee: insufficient funds")
+			ws[0].transfer(0, ws[1].pub, "993"), large, newWallet(7).messages(0, 0, setThresholdJSON),
+			newWallet(8).transfer(0, ws[1].pub, "1"))...)
+		wantOutcomes(t, results, "insufficient funds", "", "", errNoFunds.Error(), "fee: insufficient funds")
 		if got := balance(t, next, ws[2].pub, NativeAsset); got != "1028" {
 			t.Errorf("the receiver of the fees has %s", got)
 		}

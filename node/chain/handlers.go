@@ -22,9 +22,10 @@ type Handler struct {
 	dueOnly bool // clients cannot send this message type
 	maps    []declaredMap
 
-	admit   func(ctx *Context, tx TxInfo) error
-	migrate func(ctx *Context) error
-	from    string // the previous version, for migrate
+	admitsEmpty bool
+	admit       func(ctx *Context, tx TxInfo) error
+	migrate     func(ctx *Context) error
+	from        string // the previous version, for migrate
 }
 
 // On returns a Handler that calls execute for each message of type typ. The message is decoded into the struct type M,

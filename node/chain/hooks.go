@@ -11,6 +11,7 @@ func (c *appCode) readHooks() error {
 	admits := 0
 	c.migrateFrom = map[string]func(*Context) error{}
 	for _, h := range handlersOf(c.app) {
+		c.admitsEmpty = c.admitsEmpty || h.admitsEmpty
 		if h.admit != nil {
 			admits++
 		}
@@ -77,7 +78,8 @@ func containsHooks(v reflect.Value, depth int) bool {
 	case depth == 0 || !v.IsValid():
 	case v.Type() == handlers:
 		for _, h := range v.Seq2() {
-			if !h.FieldByName("admit").IsNil() || !h.FieldByName("migrate").IsNil() {
+			if !h.FieldByName("admit").IsNil() || !h.FieldByName("migrate").IsNil() ||
+				h.FieldByName("admitsEmpty").Bool() {
 				return true
 			}
 		}

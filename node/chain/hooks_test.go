@@ -64,7 +64,7 @@ type delegating struct {
 }
 
 func TestHiddenHookIsRejected(t *testing.T) {
-	admit, migrate := OnAdmit(AdmitDefault), OnMigrate("0", func(*Context) error { return nil })
+	admit, migrate := OnAdmit(admitAll), OnMigrate("0", func(*Context) error { return nil })
 	for name, app := range map[string]App{
 		"OnAdmit":      wrapper{newHooked("1", admit)},
 		"OnMigrate":    wrapper{newHooked("1", migrate)},
@@ -84,7 +84,7 @@ func TestHiddenHookIsRejected(t *testing.T) {
 
 func TestLostHookIsRejected(t *testing.T) {
 	h := newHooked("1")
-	admit, migrate := OnAdmit(AdmitDefault), OnMigrate("0", func(*Context) error { return nil })
+	admit, migrate := OnAdmit(admitAll), OnMigrate("0", func(*Context) error { return nil })
 	for _, test := range []struct {
 		app  App
 		want string
@@ -157,7 +157,7 @@ type ownDecoder struct{ hooked }
 func (ownDecoder) MessageTypes() []string { return []string{"raw"} }
 
 func TestHooksDoNotHideOpaqueMessages(t *testing.T) {
-	d := Describe(ownDecoder{hooked{Handlers{OnAdmit(AdmitDefault)}, "1"}})
+	d := Describe(ownDecoder{hooked{Handlers{OnAdmit(admitAll)}, "1"}})
 	if len(d.Opaque) != 1 || d.Opaque[0] != "raw" {
 		t.Errorf("the opaque message types are %q", d.Opaque)
 	}
@@ -173,7 +173,7 @@ type hookedLedger struct {
 type hookList struct{ Handlers }
 
 func TestUpgradeWarnings(t *testing.T) {
-	admit := OnAdmit(AdmitDefault)
+	admit := OnAdmit(admitAll)
 	ledger := func(version string, hooks ...Handler) App {
 		return Renamed(hookedLedger{hookList: hookList{hooks}}, []string{version})[0]
 	}

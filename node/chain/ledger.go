@@ -1,7 +1,6 @@
 package chain
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -88,12 +87,11 @@ func (l Ledger) Genesis(ctx *Context, g *Genesis) error {
 	return ctx.Set([]byte(ledgerFeeKey), s.Fee.AppendShort(s.FeeTo[:]))
 }
 
-// chargeFee is the Ledger's admission check. It charges the configured fee, or falls back to [AdmitDefault] if there
-// is none.
+// chargeFee is the Ledger's admission check. It charges the configured fee, if there is one.
 func (Ledger) chargeFee(ctx *Context, tx TxInfo) error {
 	entry, charges, err := ctx.Get([]byte(ledgerFeeKey))
 	if err != nil || !charges {
-		return cmp.Or(err, AdmitDefault(ctx, tx))
+		return err
 	}
 	to := PublicKey(entry)
 	fee, ok := decodeSupply(entry[len(to):]).MulDiv(uint64((tx.Bytes+feeBytes-1)/feeBytes), 1)

@@ -2,8 +2,6 @@
 package shop
 
 import (
-	"cmp"
-
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -56,7 +54,7 @@ func (App) Genesis(ctx *chain.Context, g *chain.Genesis) error {
 func admit(ctx *chain.Context, tx chain.TxInfo) error {
 	s, err := settings.Get(ctx)
 	if err != nil || s.TxFee == 0 {
-		return cmp.Or(err, chain.AdmitDefault(ctx, tx))
+		return err
 	}
 	fee, _ := chain.NewAmount(s.TxFee).MulDiv(uint64(1+tx.Bytes/1024), 1) // cannot overflow
 	return ctx.PayFee(ctx.Sender(), fees(), chain.NativeAsset, fee)
