@@ -77,7 +77,7 @@ type Error struct {
 	Message string
 	// ExpectedNonce is the account's next nonce. It is set only for [CodeBadNonce].
 	ExpectedNonce *uint64
-	// AppCode is the application-defined code for a rejection, if any. Retryable is true if the same request may
+	// AppCode is the machine-readable reason for a rejection, if any. Retryable is true if the same request may
 	// succeed later. Both are set only for [CodeRejected].
 	AppCode   string
 	Retryable bool
@@ -139,7 +139,7 @@ type ErrorDetail struct {
 	Code          Code    `json:"code"`
 	Message       string  `json:"message"`
 	ExpectedNonce *uint64 `json:"expected_nonce,omitempty"`
-	// AppCode is the application-defined code for a rejection, if any.
+	// AppCode is the machine-readable reason for a rejection, if any.
 	AppCode string `json:"app_code,omitempty"`
 	// Retryable is true if the request was rejected but may succeed later.
 	Retryable bool `json:"retryable,omitempty"`

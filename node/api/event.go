@@ -83,7 +83,7 @@ type TxFailedEvent struct {
 	Hash    block.Hash `json:"hash"`
 	Code    Code       `json:"code"`
 	Message string     `json:"message"`
-	// AppCode is the application-defined code for the rejection, if any.
+	// AppCode is the machine-readable reason for the rejection, if any.
 	AppCode string `json:"app_code,omitempty"`
 }
 

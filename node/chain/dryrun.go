@@ -42,7 +42,7 @@ func (e *Executor) DryRun(
 		return nil, err
 	}
 	if tx.LeaderOnly() {
-		return nil, txErrorf(Rejected, "only the leader sends %s", tx.messages[0].Type)
+		return nil, tx.LeaderOnlyError()
 	}
 	if fault := tx.checkEnabled(disabled); fault != nil {
 		return nil, fault
@@ -63,7 +63,7 @@ func (e *Executor) DryRun(
 	case err != nil:
 		return nil, fmt.Errorf("dry run: %w", err)
 	case ex.loads.missing != "":
-		return nil, txErrorf(Rejected, "a dry run cannot load oracle request %s",
+		return nil, rejectf(codeOracleFailed, "a dry run cannot load oracle request %s",
 			codec.Quoted([]byte(ex.loads.missing)))
 	case fault != nil:
 		return nil, fault

@@ -122,7 +122,7 @@ func (ex *execution) nextDue() (*scheduledMessage, error) {
 // client transactions. Its results have the same meaning as those of check.
 func (ex *execution) checkDue(tx *Tx) (TxOutcome, *TxError, error) {
 	if tx.runsDue() != (tx.sender == ex.timekeeper) {
-		return OutcomeRejected, txErrorf(Rejected,
+		return OutcomeRejected, rejectf(codeLeaderOnly,
 			"only the timekeeper account can send %s, and it can send nothing else", RunDue), nil
 	}
 	if tx.LeaderOnly() {

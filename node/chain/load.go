@@ -221,7 +221,7 @@ func (b *blockBuilder) needsAnswer() TxResult {
 	default:
 		return TxResult{Outcome: OutcomeLoading, Request: l.missing}
 	}
-	fault := txErrorf(Rejected, "%v %s: %s", ErrLoad, codec.Quoted([]byte(l.missing)), why)
+	fault := rejectf(codeOracleFailed, "%v %s: %s", ErrLoad, codec.Quoted([]byte(l.missing)), why)
 	return TxResult{Outcome: OutcomeRejected, Err: fault}
 }
 

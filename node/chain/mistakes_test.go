@@ -120,13 +120,14 @@ func TestRejectionsAndSigners(t *testing.T) {
 		"odds_fell false bet: odds 2": func(*Context) error {
 			return fmt.Errorf("bet: %w", Reject("odds_fell", "odds %d", 2))
 		},
-		"closed true":                      func(*Context) error { return RejectForNow("closed", "") },
-		" true the entries":                func(*Context) error { return ErrMoving },
-		" false the application panicked:": func(*Context) error { return Reject("no code", "") },
+		"too_poor false":                             func(*Context) error { return errors.Join(ErrInsufficientFunds, Reject("too_poor", "")) },
+		"closed true":                                func(*Context) error { return RejectForNow("closed", "") },
+		"map_moving true the entries":                func(*Context) error { return ErrMoving },
+		"app_failed false the application panicked:": func(*Context) error { return Reject("no code", "") },
 		" false signed: true": func(ctx *Context) error {
 			return fmt.Errorf("signed: %v", slices.Equal(ctx.Signers(), []PublicKey{ctx.Sender()}))
 		},
-		" false bad scheduled message: no Handler takes a chain.Transfer": func(ctx *Context) error {
+		"bad_schedule false bad scheduled message: no Handler takes a chain.Transfer": func(ctx *Context) error {
 			_, err := ctx.At(time.Time{}, Transfer{})
 			return err
 		},

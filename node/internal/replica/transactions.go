@@ -49,6 +49,7 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api
 	for i, p := range txs {
 		if p.Tx == nil { // invalid messages are forwarded, because the nonce is checked first (PROTOCOL T4)
 			out[i].Err = submit.ClientError(p.Fault)
+			submit.LogRejection(&r.log, p.Raw, out[i].Err)
 			continue
 		}
 		valid = append(valid, p.Raw)
@@ -64,6 +65,7 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api
 		switch o := places[i]; {
 		case got.Err != nil:
 			o.Err = submitError(got.Err)
+			submit.LogRejection(&r.log, valid[i], o.Err)
 		case wait == api.WaitAccepted:
 			*o = got
 		default:

@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/http"
 	"slices"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
@@ -94,6 +97,7 @@ func (t *Tracker) Submit(ctx context.Context, txs []chain.Parsed, wait api.Wait)
 		switch {
 		case s.p == nil:
 			out[i] = s.answer
+			LogRejection(&t.cfg.Logger, txs[i].Raw, s.answer.Err)
 		case wait == api.WaitAccepted:
 			out[i].Receipt.Hash = txs[i].Raw.Hash()
 		default:
@@ -436,9 +440,27 @@ func (t *Tracker) finish(p *pending, r api.Receipt, err error) {
 	if t.clients[p.client].pending--; t.clients[p.client].pending == 0 {
 		delete(t.clients, p.client)
 	}
+	LogRejection(&t.cfg.Logger, p.tx.Raw(), err)
 	p.resolve(r, err)
 	if err != nil {
 		t.publishFailure(h, err)
+	}
+}
+
+// maxLoggedPayload is how many bytes of a rejected transaction's payload are logged.
+const maxLoggedPayload = 4096
+
+// LogRejection logs err at debug level if it rejects tx. Errors such as no_leader and receipt_gone are not rejections,
+// because the transaction may execute or may have executed. The signature is omitted, so that a reader of the log
+// cannot submit the transaction again. The dev command parses this line.
+func LogRejection(log *zerolog.Logger, tx *block.Tx, err error) {
+	e, ok := errors.AsType[*api.Error](err)
+	if !ok || e.Status >= http.StatusInternalServerError || isGone(err) {
+		return
+	}
+	if line := log.Debug(); line.Enabled() {
+		line.Stringer("tx", tx.Hash()).Str("code", string(e.Code)).Str("app_code", e.AppCode).Str("reason", e.Message).
+			Bytes("payload", tx.Payload[:min(len(tx.Payload), maxLoggedPayload)]).Msg("rejected transaction")
 	}
 }
 

@@ -1,0 +1,78 @@
+package chain
+
+import "errors"
+
+// The values of app_code for built-in rejections. Clients depend on them, and node/docs/STATE.md lists them. They are
+// never stored in blocks or in the state.
+const (
+	codeInsufficientFunds = "insufficient_funds"
+	codeUnknownAsset      = "unknown_asset"
+	codeBalanceOverflow   = "balance_overflow"
+	codeTooManyAssets     = "too_many_assets"
+	codeBadAccount        = "bad_account"
+	codeEmptyAccount      = "empty_account"
+	codeBadKeyChange      = "bad_key_change"
+	codeKeysChanged       = "keys_changed"
+	codeExpired           = "expired"
+	codeMessageDisabled   = "message_disabled"
+	codeLeaderOnly        = "leader_only"
+	codeOracleFailed      = "oracle_failed"
+	codeMapMoving         = "map_moving"
+	codeMapChanged        = "map_changed"
+	codeBadSpan           = "bad_span"
+	codeBadEntrySize      = "bad_entry_size"
+	codeBadEvent          = "bad_event"
+	codeBadSchedule       = "bad_schedule"
+	codeBadName           = "bad_name"
+	codeAccessLimit       = "access_limit"
+	codeAppFailed         = "app_failed"
+)
+
+// sentinelCodes assigns codes to the errors that an App receives and passes on. The first match wins. These errors must
+// not become final Rejections, because a scheduled message that fails with one would be dropped instead of retried.
+var sentinelCodes = []struct {
+	err  error
+	code string
+}{
+	{ErrLoad, codeOracleFailed},
+	{ErrMapChanged, codeMapChanged},
+	{ErrMoving, codeMapMoving},
+	{ErrInsufficientFunds, codeInsufficientFunds},
+	{ErrUnknownAsset, codeUnknownAsset},
+	{ErrOverflow, codeBalanceOverflow},
+	{ErrTooManyAssets, codeTooManyAssets},
+	{ErrUnsafeKey, codeBadAccount},
+	{ErrNoOwner, codeBadAccount},
+	{errNoFunds, codeEmptyAccount},
+	{errNewAccount, codeEmptyAccount},
+	{ErrBadSpan, codeBadSpan},
+	{ErrEntrySize, codeBadEntrySize},
+	{ErrBadEvent, codeBadEvent},
+	{ErrBadSchedule, codeBadSchedule},
+	{ErrBadName, codeBadName},
+}
+
+// builtInCode returns the code for the built-in error that err wraps, or "" if there is none.
+func builtInCode(err error) string {
+	if _, panicked := errors.AsType[*panicError](err); panicked {
+		return codeAppFailed
+	}
+	for _, s := range sentinelCodes {
+		if errors.Is(err, s.err) {
+			return s.code
+		}
+	}
+	return ""
+}
+
+// rejectf returns a [Rejected] error with the given app_code.
+func rejectf(code, format string, args ...any) *TxError {
+	fault := txErrorf(Rejected, format, args...)
+	fault.AppCode = code
+	return fault
+}
+
+// LeaderOnlyError returns the rejection for a client that submits a transaction for which [Tx.LeaderOnly] is true.
+func (t *Tx) LeaderOnlyError() *TxError {
+	return rejectf(codeLeaderOnly, "only the leader sends %s", t.messages[0].Type)
+}

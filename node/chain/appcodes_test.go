@@ -1,0 +1,49 @@
+package chain
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+func TestBuiltInRejectionsHaveCodes(t *testing.T) {
+	ws := newWallets(2)
+	e, s := newChain(t, testGenesis(ws))
+	_, s, _ = mustBuild(t, e, s, mustParse(t, e, ws[1].transfer(0, ws[0].pub, "1"))...)
+	for want, tx := range map[string]*block.Tx{
+		"insufficient_funds": ws[0].transfer(0, ws[1].pub, "5000"),
+		"unknown_asset":      ws[0].messages(0, 0, transferJSON(ws[1].pub, "tin", "1")),
+		"expired":            ws[0].messages(0, 1, setThresholdJSON),
+		"bad_key_change":     ws[0].messages(0, 0, setThresholdJSON+`,{"type":"set_threshold","threshold":2}`),
+		"empty_account":      newWallet(7).messages(0, 0, setThresholdJSON),
+	} {
+		_, _, results, err := e.Build(s, BuildSpec{}, mustParse(t, e, tx))
+		must(t, err)
+		if got := results[0].Err; got == nil || got.AppCode != want || got.Retryable {
+			t.Errorf("got %#v, want the code %s", got, want)
+		}
+	}
+}
+
+func TestBuiltInErrorsDoNotDropTimers(t *testing.T) {
+	for _, s := range sentinelCodes {
+		if isFinal(s.err) {
+			t.Errorf("a scheduled message that fails with %s is not retried", s.code)
+		}
+	}
+}
+
+func TestBuiltInCodesAreDocumented(t *testing.T) {
+	source, err := os.ReadFile("appcodes.go")
+	must(t, err)
+	guide, err := os.ReadFile("../docs/STATE.md")
+	must(t, err)
+	for _, m := range regexp.MustCompile(`code\w+ += "(\w+)"`).FindAllStringSubmatch(string(source), -1) {
+		if !strings.Contains(string(guide), "`"+m[1]+"`") {
+			t.Errorf("STATE.md does not list %s", m[1])
+		}
+	}
+}
