@@ -8,13 +8,13 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/sim/judge"
 )
 
 // Cluster is a set of nodes, each running as a separate process. Add all nodes before other goroutines use the
@@ -98,16 +98,9 @@ func (c *Cluster) Client(i int) (*client.Client, error) {
 	return client.New(slices.Concat(urls[i:], urls[:i]), client.Options{HTTP: c.HTTP})
 }
 
-// Sources returns one judge.Source per processor, so that their chains can be audited.
-func (c *Cluster) Sources() (all []judge.Source, err error) {
-	for _, n := range c.Nodes {
-		cl, err := client.New([]string{n.URL}, client.Options{HTTP: c.HTTP})
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, judge.Source{ID: n.ID, Client: cl})
-	}
-	return all, nil
+// WithRole returns the nodes that have the given role, such as [config.RoleListener].
+func (c *Cluster) WithRole(role string) []*Node {
+	return slices.DeleteFunc(slices.Clone(c.Roles), func(n *Node) bool { return !strings.HasPrefix(n.ID, role) })
 }
 
 // Start starts each of the given nodes that is not already running.

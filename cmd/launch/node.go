@@ -34,6 +34,9 @@ type Node struct {
 	Command                []string
 	Env                    []string // added to the environment
 	Host                   Host     // nil starts the node as an ordinary child process
+	// Output, if set, receives the node's stdout and stderr instead of Log. The node then counts as running until its
+	// worker has exited too.
+	Output io.Writer
 
 	cluster *Cluster
 
@@ -46,6 +49,10 @@ type Node struct {
 // ErrStopped is returned when a method needs a running node.
 var ErrStopped = errors.New("the node is not running")
 
+// outputTimeout limits the wait for the end of a node's output after its supervisor has exited. It allows for the
+// worker's graceful shutdown, but a process that the application has started may keep the output open forever.
+const outputTimeout = 20 * time.Second
+
 // Start starts the node unless it is already running.
 func (n *Node) Start() error {
 	n.mu.Lock()
@@ -55,7 +62,15 @@ func (n *Node) Start() error {
 	}
 	cmd := exec.Command(n.Command[0], n.Command[1:]...) //nolint:noctx // the process outlives the call
 	cmd.Env = append(os.Environ(), n.Env...)
-	p, err := startLogged(cmp.Or[Host](n.Host, n.cluster.launcher.thread), cmd, n.Log, n.exited)
+	host := cmp.Or[Host](n.Host, n.cluster.launcher.thread)
+	var p *Process
+	var err error
+	if n.Output == nil {
+		p, err = startLogged(host, cmd, n.Log, n.exited)
+	} else {
+		cmd.Stdout, cmd.Stderr, cmd.WaitDelay = n.Output, n.Output, outputTimeout
+		p, err = start(host, cmd, n.exited)
+	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", n.ID, err)
 	}

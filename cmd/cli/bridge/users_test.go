@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/cmd/cli/internal/clitest"
 	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/cmd/launch/bridgecluster"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -74,7 +75,7 @@ func startBridged(t *testing.T) *bridgedCluster {
 		Out: dir, Nodes: 1, BasePort: port, Listeners: config.KofN{K: 1, N: 1}, Approvers: config.KofN{K: 2, N: 3},
 	}))
 	link := config.Bridge{RPC: []string{rpc}, Poll: settings.Duration(50 * time.Millisecond)}
-	contract, _, err := b.AddBridge(t.Context(), config.Program{Name: "baton"}, os.Args[:1], link, devchain.Key(0))
+	contract, _, err := bridgecluster.Add(t.Context(), b.Cluster, config.Program{Name: "baton"}, os.Args[:1], link, devchain.Key(0))
 	noError(t, err)
 	b.contract = contract.Contract
 	// Keep only the blocks of the checkpoints, about 1,000, however fast the machine is.

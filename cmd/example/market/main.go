@@ -21,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/cmd/cli"
 	"github.com/baton-ha/baton/cmd/example/shop"
 	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/cmd/launch/bridgecluster"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -120,7 +121,7 @@ func addBridge(ctx context.Context, cluster *launch.Cluster, self, dir string) e
 		return err
 	}
 	link := config.Bridge{RPC: []string{rpc}, Poll: settings.Duration(500 * time.Millisecond)}
-	if _, _, err := cluster.AddBridge(ctx, config.Program{Name: "shop"}, []string{self}, link,
+	if _, _, err := bridgecluster.Add(ctx, cluster, config.Program{Name: "shop"}, []string{self}, link,
 		devchain.Key(0)); err != nil {
 		return err
 	}

@@ -171,3 +171,15 @@ func (c *cluster) logErrors() []string {
 	}
 	return out
 }
+
+// Sources returns one judge.Source per processor, so that their chains can be audited.
+func (c *cluster) Sources() (all []judge.Source, err error) {
+	for _, n := range c.Nodes {
+		cl, err := client.New([]string{n.URL}, client.Options{HTTP: c.HTTP})
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, judge.Source{ID: n.ID, Client: cl})
+	}
+	return all, nil
+}

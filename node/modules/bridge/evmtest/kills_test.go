@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/cmd/launch/bridgecluster"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge"
@@ -73,7 +74,7 @@ func startBridgedCluster(l *lab, binary string) *bridgedCluster {
 		RPC: []string{l.node.URL}, Poll: settings.Duration(100 * time.Millisecond),
 		Patience: settings.Duration(3 * time.Second),
 	}
-	deployed, _, err := c.AddBridge(ctx, program, []string{binary}, link, gas)
+	deployed, _, err := bridgecluster.Add(ctx, c.Cluster, program, []string{binary}, link, gas)
 	l.check(err)
 	c.contract, err = evm.New(deployed)
 	l.check(err)
@@ -104,7 +105,7 @@ func (c *bridgedCluster) newUsers(count int) (users []*funds.User) {
 		processors, err := c.Client(i)
 		c.lab.check(err)
 		u, err := funds.NewUser(funds.Config{
-			API: processors, Contract: c.contract, Bridge: launch.BridgeName, Asset: launch.BridgeAsset,
+			API: processors, Contract: c.contract, Bridge: bridgecluster.Name, Asset: bridgecluster.Asset,
 			Limit: waitLimit, Poll: pollEvery,
 		})
 		c.lab.check(err)
@@ -178,7 +179,7 @@ func (c *bridgedCluster) awaitAudit(
 	}
 	defer processors.Close()
 	err = launch.Await(ctx, waitLimit, what, func() (_ bool, err error) {
-		audit, err = bridge.NewAudit(ctx, processors, launch.BridgeName, c.contract)
+		audit, err = bridge.NewAudit(ctx, processors, bridgecluster.Name, c.contract)
 		return err == nil && ready(audit), err
 	})
 	return audit, err

@@ -16,6 +16,8 @@ import (
 
 	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/sim/judge"
 	"github.com/baton-ha/baton/scripts/chaos/internal/sandbox"
 )
 
@@ -191,4 +193,16 @@ func (c *Cluster) Close(dir string) error {
 func (n *Node) Admin(ctx context.Context, args ...string) error {
 	_, err := n.c.Baton(ctx, append(args, "--config", n.Config)...)
 	return err
+}
+
+// Sources returns one judge.Source per processor, so that their chains can be audited.
+func (c *Cluster) Sources() (all []judge.Source, err error) {
+	for _, n := range c.Cluster.Nodes {
+		cl, err := client.New([]string{n.URL}, client.Options{HTTP: c.HTTP})
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, judge.Source{ID: n.ID, Client: cl})
+	}
+	return all, nil
 }

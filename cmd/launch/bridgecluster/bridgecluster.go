@@ -1,13 +1,15 @@
-package launch
+// Package bridgecluster adds a bridge to a [launch.Cluster]. It is separate from package launch, which every binary
+// links.
+package bridgecluster
 
 import (
 	"context"
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge"
@@ -15,17 +17,17 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// The names of the bridge and of the asset that [Cluster.AddBridge] creates.
+// The names of the bridge and of the asset that [Add] creates.
 const (
-	BridgeName  = "eth"
-	BridgeAsset = "ETH"
+	Name  = "eth"
+	Asset = "ETH"
 )
 
-// AddBridge deploys a bridge contract, adds the bridge to the files that Init wrote, and appends the bridge's nodes to
+// Add deploys a bridge contract, adds the bridge to the files that Init wrote, and appends the bridge's nodes to
 // Roles. These nodes run without a supervisor. It returns the config for a contract client that uses payer's key, and
 // the number of the block in which the contract was deployed.
-func (c *Cluster) AddBridge(
-	ctx context.Context, program config.Program, binary []string, link config.Bridge, payer *ethsig.PrivateKey,
+func Add(ctx context.Context, c *launch.Cluster,
+	program config.Program, binary []string, link config.Bridge, payer *ethsig.PrivateKey,
 ) (contract evm.Config, start uint64, err error) {
 	program.Modules = []chain.Module{ledger.Module{}}
 	contract = evm.Config{URLs: link.RPC, Chain: c.Genesis.ChainID, Finality: "latest", Key: payer}
@@ -43,8 +45,8 @@ func (c *Cluster) AddBridge(
 		Link: link,
 		Bridge: bridge.Deployment{
 			Bridge: ledger.Config{
-				Name: BridgeName, ChainID: contract.ChainID, PayGas: 300_000,
-				Assets: []ledger.Asset{{Asset: BridgeAsset, MinWithdraw: chain.NewAmount(1)}},
+				Name: Name, ChainID: contract.ChainID, PayGas: 300_000,
+				Assets: []ledger.Asset{{Asset: Asset, MinWithdraw: chain.NewAmount(1)}},
 			},
 			Create: func(sets ledger.Sets) (evm.Deployment, error) {
 				d, err := deployer.Deploy(ctx, sets)
@@ -63,13 +65,8 @@ func (c *Cluster) AddBridge(
 			return contract, 0, err
 		}
 		command := slices.Concat(binary, []string{"run", "--no-supervise", "--config", path})
-		c.Roles = append(c.Roles, c.newNode(path, "http://"+cfg.API.Listen, command))
+		c.AddRole(path, "http://"+cfg.API.Listen, command...)
 	}
 	c.Genesis, err = program.LoadGenesis(filepath.Join(dir, "genesis.json"))
 	return contract, start, err
-}
-
-// WithRole returns the nodes that have the given role, such as [config.RoleListener].
-func (c *Cluster) WithRole(role string) []*Node {
-	return slices.DeleteFunc(slices.Clone(c.Roles), func(n *Node) bool { return !strings.HasPrefix(n.ID, role) })
 }
