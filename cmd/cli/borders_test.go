@@ -28,9 +28,9 @@ func TestModulesCanBeLeftOut(t *testing.T) {
 	const bridge, index, s3 = module + "node/modules/bridge", module + "node/modules/index", module + "node/modules/s3"
 	const sqlite, postgres, minio = "modernc.org/", "github.com/jackc/", "github.com/minio/minio-go"
 	const sim = module + "node/sim"
-	const demo, launch = module + "cmd/internal/demo", module + "cmd/launch"
+	const demo = module + "cmd/internal/demo"
 	for pkg, absent := range map[string][]string{
-		"cmd/cli":           {demo, launch, sim, bridge + "/funds"}, // the load generators are sim/load and funds
+		"cmd/cli":           {demo, sim, bridge + "/funds"}, // the load generators are sim/load and funds
 		"cmd/baton":         {bridge + "/devchain", bridge + "/funds", sim + "/aged"},
 		"cmd/cli/command":   {bridge, index, s3, sqlite, postgres, minio, sim},
 		"cmd/cli/bridge":    {index, s3, sqlite, postgres, minio, sim},

@@ -72,7 +72,7 @@ func rejectf(code, format string, args ...any) *TxError {
 	return fault
 }
 
-// LeaderOnlyError returns the rejection for a client that submits a transaction for which [Tx.LeaderOnly] is true.
-func (t *Tx) LeaderOnlyError() *TxError {
-	return rejectf(codeLeaderOnly, "only the leader sends %s", t.messages[0].Type)
+// leaderOnlyError returns the rejection for a client that submits a transaction for which [Tx.LeaderOnly] is true.
+func (t *Tx) leaderOnlyError() *TxError {
+	return rejectf(codeLeaderOnly, "only the leader sends %s", t.Types())
 }

@@ -42,7 +42,7 @@ func (e *Executor) DryRun(
 		return nil, err
 	}
 	if tx.LeaderOnly() {
-		return nil, tx.LeaderOnlyError()
+		return nil, tx.leaderOnlyError()
 	}
 	if fault := tx.checkEnabled(disabled); fault != nil {
 		return nil, fault

@@ -24,7 +24,7 @@ type Parsed struct {
 // may create are invalid too (PROTOCOL U5, U6, W4).
 func (p Parsed) FromClient() Parsed {
 	if p.Tx != nil && p.Tx.LeaderOnly() {
-		p.Fault = txErrorf(Rejected, "only the leader sends %s", p.Tx.Types())
+		p.Fault = p.Tx.leaderOnlyError()
 		p.Tx = p.Tx.rejectedWith(p.Fault)
 	}
 	return p

@@ -38,7 +38,7 @@ func accountCmd(p *Program, use, short, long string,
 		Use: use + " ACCOUNT --api URL", Short: short, Long: long, Args: cobra.ExactArgs(1),
 		Example: "  baton account " + use + " $(baton key show --key me.json) --api http://127.0.0.1:7002",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			account, err := chain.ParseAccount(args[0])
+			account, err := chain.ParseAccount(p.resolveAccount(args[0]))
 			if err != nil {
 				return fmt.Errorf("account %.80q: want the 64 hex digits that `%s key show` prints, or a 0x address",
 					args[0], p.Program)

@@ -1,9 +1,7 @@
 package command
 
 import (
-	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -15,8 +13,8 @@ import (
 	"github.com/baton-ha/baton/config"
 )
 
-// hasDefault is the annotation that marks a --config flag as added by addConfig. An application's command may define
-// its own --config flag, which must not receive our default.
+// hasDefault is the annotation that marks a --config or --api flag as added by addConfig or [APIFlags]. An
+// application's command may define its own flags with these names, which must not receive our defaults.
 const hasDefault = "default-config"
 
 // addConfig adds the --config flag. When the command runs, *file is empty only if another flag, such as --api, selects
@@ -26,6 +24,11 @@ func addConfig(cmd *cobra.Command, file *string) {
 	cobra.CheckErr(cmd.Flags().SetAnnotation("config", hasDefault, []string{}))
 }
 
+// chainSelectors returns the names of the flags that select a node or a chain.
+func chainSelectors() []string {
+	return []string{"config", "api", "data-dir", "genesis", "processor-key"}
+}
+
 // useDefaultConfig defaults --config to the config file of the packaged service, unless the user has selected a node
 // or chain with another flag.
 func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
@@ -33,12 +36,15 @@ func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
 	if f := flags.Lookup("config"); f == nil || f.Annotations[hasDefault] == nil {
 		return nil
 	}
-	selectors := slices.DeleteFunc([]string{"config", "api", "data-dir", "genesis", "processor-key"},
-		func(name string) bool { return flags.Lookup(name) == nil })
+	selectors := slices.DeleteFunc(chainSelectors(), func(name string) bool { return flags.Lookup(name) == nil })
 	if slices.ContainsFunc(selectors, flags.Changed) {
 		return nil
 	}
-	if _, err := os.Stat(config.ServiceConfig); errors.Is(err, os.ErrNotExist) {
+	if !hasInstalledNode() {
+		if f := flags.Lookup("api"); f != nil && f.Annotations[hasDefault] != nil {
+			return fmt.Errorf("%s does not exist, and `%s dev` is not running: use --%s",
+				config.ServiceConfig, p.Name, strings.Join(selectors, " or --"))
+		}
 		return fmt.Errorf("%s does not exist: run this on a machine with the files of a node, or use --%s",
 			config.ServiceConfig, strings.Join(selectors, " or --"))
 	}

@@ -31,7 +31,9 @@ type APIFlags struct {
 // holders pass false, because those users do not run a node.
 func (f *APIFlags) Add(cmd *cobra.Command, p *Program, withConfig bool, timeout time.Duration) {
 	f.program = p
-	cmd.Flags().StringSliceVar(&f.urls, "api", nil, "API addresses of one or more nodes: http://host:port[,...]")
+	cmd.Flags().StringSliceVar(&f.urls, "api", nil,
+		"API addresses of one or more nodes: http://host:port[,...] (default: the chain of a running dev command)")
+	cobra.CheckErr(cmd.Flags().SetAnnotation("api", hasDefault, []string{}))
 	cmd.Flags().DurationVar(&f.timeout, "timeout", timeout, "how long to retry")
 	f.token.Add(cmd, p)
 	if withConfig {

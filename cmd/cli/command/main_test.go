@@ -30,12 +30,20 @@ func RunTests(m *testing.M, modules []Module) {
 		Main("baton", modules, newOops("oops-1"))
 	case "oops, changed":
 		Main("baton", modules, changedOops())
+	case "oops, seeded":
+		Main("baton", modules, seededOops{newOops("oops-1")})
+	case "oops, working":
+		Main("baton", modules, workingOops{newOops("oops-1")})
 	case "oops, next":
 		Main("baton", modules, newOops("oops-2"), newOops("oops-1"))
 	default:
 		Main("baton", modules, chain.Ledger{})
 	}
 	if err := os.Setenv(asBaton, "1"); err != nil {
+		panic(err)
+	}
+	// Hide any development chain that the user is running.
+	if err := os.Setenv("XDG_STATE_HOME", os.DevNull); err != nil {
 		panic(err)
 	}
 	m.Run()

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -68,6 +69,21 @@ func changedOops() oops {
 func (oops) Name() string                                 { return "oops" }
 func (a oops) CodeVersion() string                        { return a.version }
 func (oops) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+// seededOops is oops with a different initial state.
+type seededOops struct{ oops }
+
+func (seededOops) Genesis(ctx *chain.Context, _ *chain.Genesis) error {
+	return oopsNotes.Set(ctx, "a", "b")
+}
+
+// workingOops is oops with a worker that sends one message.
+type workingOops struct{ oops }
+
+func (workingOops) Work(ctx context.Context, _ json.RawMessage, send func(context.Context, ...any) (api.Receipt, error)) error {
+	_, err := send(ctx, mistake{"nothing"})
+	return err
+}
 
 func makeMistake(ctx *chain.Context, m mistake) (err error) {
 	if what, ok := strings.CutPrefix(m.What, "later "); ok {

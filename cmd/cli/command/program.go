@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/cmd/cli/internal/dev"
 	"github.com/baton-ha/baton/cmd/cli/internal/operator"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -22,6 +23,8 @@ type Program struct {
 	modules []Module
 	version string   // set by the linker, or ""
 	renamed []string // value of the hidden --versions flag, which exists only with the demo module
+
+	devChain *dev.Chain // the development chain that the current command uses, or nil
 }
 
 // New returns a Program. It takes the same arguments as [Main].

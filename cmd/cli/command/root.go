@@ -77,6 +77,9 @@ func newRoot(p *Program) *cobra.Command {
 			if len(p.renamed) > 0 {
 				p.Apps = chain.Renamed(p.Apps[0], p.renamed)
 			}
+			if err := p.useDevChain(cmd); err != nil {
+				return err
+			}
 			return p.useDefaultConfig(cmd)
 		},
 	}
@@ -90,7 +93,7 @@ func newRoot(p *Program) *cobra.Command {
 	docs.Hidden = true
 	root.AddCommand(docs)
 	addTo(root, GroupGettingStarted, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p), newAccountCmd(p),
-		newVersionCmd(p),
+		newDevCmd(p), newVersionCmd(p),
 		flagset.Group("key", "Generate, encrypt and rotate keys", newKeyNewCmd(p), newKeyShowCmd(p),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p),
 			newKeyBackupCmd(p)),

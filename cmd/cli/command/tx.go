@@ -45,6 +45,7 @@ func newTxCmd(p *Program) *cobra.Command {
 		default:
 			cmds = append(cmds, newMessageCmd(p, name, newest))
 		}
+		cmds[len(cmds)-1].Annotations = map[string]string{sendsType: m.name}
 	}
 	return flagset.Group("tx", "Send transactions", append(cmds, send)...)
 }
@@ -60,7 +61,7 @@ func newMessageCmd(p *Program, name string, m chain.MessageType) *cobra.Command 
 		Long:    fmt.Sprintf("%s signs and sends a transaction with one message of type %s.\n%s", name, m.Name, TxLong),
 		Example: "  baton tx " + name + " --api http://127.0.0.1:7002 --key me.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			text, err := encodeMessage(m, flags)
+			text, err := p.encodeMessage(m, flags)
 			if err != nil {
 				return err
 			}
@@ -131,6 +132,14 @@ func (f *fieldFlag) isInteger() bool {
 // Set implements [pflag.Value].
 func (f *fieldFlag) Set(text string) error {
 	f.text = text
+	if f.typ == reflect.TypeFor[chain.PublicKey]() && isDevAccount(text) {
+		return nil // encodeMessage resolves or rejects the name, once the chain is known
+	}
+	return f.parse(text)
+}
+
+// parse converts text to the field's JSON value.
+func (f *fieldFlag) parse(text string) error {
 	if f.typ == reflect.TypeFor[chain.PublicKey]() {
 		account, err := chain.ParseAccount(text)
 		if err != nil {
@@ -329,6 +338,7 @@ func ParseReceiver(text string) (chain.PublicKey, error) {
 // ParseReceiver. On other chains it accepts any public key, including an application's module account, but rejects 0x
 // wallet addresses. With --save it does not query the nodes, and accepts both forms.
 func (f *TxFlags) Receiver(ctx context.Context, text string) (chain.PublicKey, error) {
+	text = f.API.program.resolveAccount(text)
 	account, err := ParseReceiver(text)
 	online := f.Save == ""
 	if key, notKey := chain.ParsePublicKey(text); notKey == nil {

@@ -42,7 +42,7 @@ func newTxKeyCmd(p *Program, typ, name, short, long string) *cobra.Command {
 		Long: fmt.Sprintf("%s sends a message of type %s.\n%s\n%s", name, typ, long, TxLong),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if typ != chain.SetThreshold {
-				if m.PublicKey, err = chain.ParseAccount(key); err != nil {
+				if m.PublicKey, err = chain.ParseAccount(p.resolveAccount(key)); err != nil {
 					return fmt.Errorf("--public-key: %w", err)
 				}
 			}
@@ -107,7 +107,7 @@ func (f *TxFlags) checkKeysThatStay(m *chain.KeyMessage) error {
 // --key.
 func (f *TxFlags) keys() (keys client.AccountKeys, err error) {
 	for _, file := range append([]string{f.Key}, f.cosigners...) {
-		key, err := f.API.program.LoadAccountKey(file)
+		key, err := f.API.program.LoadAccountKey(f.API.program.resolveKey(file))
 		if err != nil {
 			return keys, err
 		}
@@ -117,7 +117,7 @@ func (f *TxFlags) keys() (keys client.AccountKeys, err error) {
 		keys.Account, err = client.AccountOf(keys.Keys[0])
 		return keys, err
 	}
-	account, err := chain.ParseAccount(f.account)
+	account, err := chain.ParseAccount(f.API.program.resolveAccount(f.account))
 	if err != nil {
 		return keys, fmt.Errorf("--account: %.80q: %w", f.account, err)
 	}

@@ -74,7 +74,7 @@ func newChangedMessageCmd(p *Program, name string, m message) *cobra.Command {
 			if i < 0 {
 				return fmt.Errorf("the chain runs %s, for which this binary has no message %s", version, m.name)
 			}
-			text, err := encodeMessage(m.forms[i].MessageType, flags)
+			text, err := p.encodeMessage(m.forms[i].MessageType, flags)
 			if err != nil {
 				return fmt.Errorf("the chain runs %s: %w", version, err)
 			}
@@ -99,13 +99,17 @@ func newChangedMessageCmd(p *Program, name string, m message) *cobra.Command {
 }
 
 // encodeMessage builds the JSON for a message of type m from flags, which is keyed by field name.
-func encodeMessage(m chain.MessageType, flags map[string]*pflag.Flag) (json.RawMessage, error) {
+func (p *Program) encodeMessage(m chain.MessageType, flags map[string]*pflag.Flag) (json.RawMessage, error) {
 	message := map[string]json.RawMessage{"type": fmt.Appendf(nil, "%q", m.Name)}
 	for _, field := range m.Fields {
 		switch flag := flags[field.Name]; {
 		case flag.Changed:
 			f := fieldFlag{typ: field.Type}
-			if err := f.Set(flag.Value.String()); err != nil {
+			text := flag.Value.String()
+			if field.Type == reflect.TypeFor[chain.PublicKey]() {
+				text = p.resolveAccount(text)
+			}
+			if err := f.parse(text); err != nil {
 				return nil, fmt.Errorf("--%s: %w", flag.Name, err)
 			}
 			message[field.Name] = f.value
