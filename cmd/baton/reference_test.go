@@ -87,8 +87,13 @@ func referenceSource(t *testing.T) string {
 
 func build(t *testing.T, source, name string) string {
 	t.Helper()
+	return buildPackage(t, source, "./cmd/baton", name)
+}
+
+func buildPackage(t *testing.T, source, pkg, name string) string {
+	t.Helper()
 	out := filepath.Join(t.TempDir(), name)
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-o", out, "./cmd/baton")
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-o", out, pkg)
 	cmd.Dir = source
 	if text, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", name, err, text)

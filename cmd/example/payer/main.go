@@ -27,7 +27,8 @@ const schema = `CREATE TABLE IF NOT EXISTS orders (
 	amount   TEXT NOT NULL,
 	state    TEXT NOT NULL DEFAULT 'open', -- open, paid or rejected
 	tx       TEXT NOT NULL DEFAULT '',     -- the latest signed transaction, as JSON
-	tx_hash  TEXT NOT NULL DEFAULT ''
+	tx_hash  TEXT NOT NULL DEFAULT '',
+	height   INTEGER NOT NULL DEFAULT 0    -- from the receipt, to reopen the order if its block is lost
 )`
 
 type order struct {
@@ -37,9 +38,10 @@ type order struct {
 
 var errTakenOver = errors.New("another copy has taken over")
 
-// swap is a compare-and-swap. It stores next and state in the order only if the order is still open and its stored
-// transaction is still previous (nil for none). Otherwise it returns errTakenOver.
-func swap(ctx context.Context, db *sql.DB, id int64, previous, next *block.Tx, state string) error {
+// swap is a compare-and-swap. It stores next, state and height in the order only if the order is still open and its
+// stored transaction is still previous (nil for none). Otherwise it returns errTakenOver.
+func swap(ctx context.Context, db *sql.DB, id int64, previous, next *block.Tx, state string, height block.Height,
+) error {
 	previousHash := ""
 	if previous != nil {
 		previousHash = previous.Hash().String()
@@ -49,8 +51,8 @@ func swap(ctx context.Context, db *sql.DB, id int64, previous, next *block.Tx, s
 		return err
 	}
 	result, err := db.ExecContext(ctx,
-		`UPDATE orders SET state = ?, tx = ?, tx_hash = ? WHERE id = ? AND state = 'open' AND tx_hash = ?`,
-		state, string(tx), next.Hash().String(), id, previousHash)
+		`UPDATE orders SET state = ?, tx = ?, tx_hash = ?, height = ? WHERE id = ? AND state = 'open' AND tx_hash = ?`,
+		state, string(tx), next.Hash().String(), height, id, previousHash)
 	if err != nil {
 		return err
 	}
@@ -66,20 +68,21 @@ func pay(ctx context.Context, db *sql.DB, sender *client.Sender, o order) (state
 	var latest *block.Tx // the transaction that this call is responsible for
 	sender = sender.WithHook(func(ctx context.Context, previous, next *block.Tx) error {
 		latest = next
-		return swap(ctx, db, o.id, previous, next, "open")
+		return swap(ctx, db, o.id, previous, next, "open", 0)
 	})
+	var receipt client.Receipt
 	if o.tx == "" {
 		message, _ := json.Marshal(map[string]string{ // strings always encode
 			"type": "transfer", "to": o.receiver, "asset": client.NativeAsset, "amount": o.amount,
 		})
-		_, err = sender.Send(ctx, message)
+		receipt, err = sender.Send(ctx, message)
 	} else {
 		var stored api.TxRequest
 		if err := json.Unmarshal([]byte(o.tx), &stored); err != nil {
 			return "", err
 		}
 		latest = stored.Tx()
-		_, err = sender.Resume(ctx, latest)
+		receipt, err = sender.Resume(ctx, latest)
 	}
 	switch {
 	case err == nil:
@@ -90,7 +93,7 @@ func pay(ctx context.Context, db *sql.DB, sender *client.Sender, o order) (state
 		return "", err
 	}
 	// An oversized order is rejected before it has a transaction.
-	return state, swap(ctx, db, o.id, latest, cmp.Or(latest, &block.Tx{}), state)
+	return state, swap(ctx, db, o.id, latest, cmp.Or(latest, &block.Tx{}), state, receipt.Height)
 }
 
 // payOpenOrders pays all open orders concurrently, so that they share blocks.

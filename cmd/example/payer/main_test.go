@@ -16,7 +16,7 @@ import (
 )
 
 // These tests step through individual race conditions. scripts/page-test/payments.mjs runs the whole program under
-// faults.
+// faults, and TestPayerReopensOrders in cmd/baton runs it through a recovery and a restore.
 
 // fixture is a cluster on which the payer has a balance of 100, and a database with one open order.
 type fixture struct {
@@ -63,7 +63,7 @@ func (f fixture) crashAfterStoring(previous *block.Tx) (stored *block.Tx) {
 	receiver, errCrash := apptest.Account("receiver"), errors.New("crash")
 	_, err := f.newSender().WithHook(func(ctx context.Context, _, next *block.Tx) error {
 		stored = next
-		if err := swap(ctx, f.db, o.id, previous, next, "open"); err != nil {
+		if err := swap(ctx, f.db, o.id, previous, next, "open", 0); err != nil {
 			return err
 		}
 		return errCrash
