@@ -145,7 +145,7 @@ func TestBackupsDuringAnExport(t *testing.T) {
 		}
 		done := make(chan error, 1)
 		go func() {
-			_, err := job.Run(t.Context())
+			_, err := job.Run(a.run.ctx)
 			done <- err
 		}()
 		status := func(m *machine) api.BackupStatus {
