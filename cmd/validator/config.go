@@ -167,6 +167,18 @@ func (c *chainConfig) complete(dir string) (errs []error) {
 	return errs
 }
 
+// files returns the paths of the config file and of the key files that it refers to.
+func (c *config) files() []string {
+	paths := []string{c.path}
+	if c.NodeKey != "" {
+		paths = append(paths, resolvePath(filepath.Dir(c.path), c.NodeKey))
+	}
+	for i := range c.Chains {
+		paths = append(paths, c.Chains[i].Key)
+	}
+	return paths
+}
+
 // loadNodeKeys loads the keys with which the machines authenticate each other (R3). Its errors never contain private
 // key material.
 func (c *config) loadNodeKeys(dir string) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/cmd/internal/durable"
 	"github.com/baton-ha/baton/cmd/validator/signstate"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -28,6 +29,9 @@ const (
 // run runs the signer until ctx is canceled or a fatal error occurs. The collectors in more are exported along with
 // the signer's own metrics.
 func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheus.Collector) (err error) {
+	if err := durable.Sync(cfg.files()...); err != nil {
+		return err
+	}
 	store, err := driver.OpenFileStore(cfg.DataDir)
 	if err != nil {
 		return err

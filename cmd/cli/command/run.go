@@ -202,6 +202,9 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 			return err
 		}
 	}
+	if err := host.SyncFiles(file, files.Config); err != nil {
+		return err
+	}
 	if traceFile != "" && !files.Config.Replica() {
 		// O_RDWR, so that opening a named pipe does not block until it has a reader.
 		f, err := os.OpenFile(traceFile, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)

@@ -46,6 +46,9 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 	if _, err := host.CheckAccess(ctx, n.ConfigFile, files.Config, user); err != nil {
 		return nil, err
 	}
+	if err := host.SyncFiles(n.ConfigFile, files.Config); err != nil {
+		return nil, err
+	}
 	var others Comparison
 	if !local && !files.Config.Replica() {
 		others = n.compareWithCluster(ctx, files, genesis)
@@ -132,6 +135,10 @@ func (b *Binary) SetConfig(ctx context.Context, file string, pairs []string, opt
 		}
 		if opts.DryRun || len(result.Changed) == 0 {
 			return errKeepFile
+		}
+		// The new config must not become durable before the files that it refers to.
+		if err := host.SyncFiles(file, next); err != nil && !opts.Force {
+			return err
 		}
 		return nil
 	}

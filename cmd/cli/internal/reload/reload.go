@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/cmd/cli/internal/host"
 	"github.com/baton-ha/baton/cmd/cli/internal/operator"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
@@ -57,6 +58,9 @@ func New(b *operator.Binary, path string, files *config.Node, log Log) *Reloader
 func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
 	none := api.Reloaded{Changed: []string{}, Restart: []string{}}
 	next, err := r.binary.Open(r.file)
+	if err == nil {
+		err = host.SyncFiles(r.file, next.Config)
+	}
 	if err != nil {
 		return none, err
 	}
