@@ -161,6 +161,10 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 			}
 			mc.AdvertiseAddr, mc.AdvertisePort = ip.String(), p
 		} else if err != nil {
+			// Without an address to bind to or to advertise, memberlist would pick one of the machine's addresses.
+			if bind.IsUnspecified() {
+				return nil, fmt.Errorf("advertise_addr: %w", err)
+			}
 			g.log.Warn("failed to resolve this node's own address", "error", err, "addr", cfg.addr())
 		}
 	}

@@ -40,9 +40,14 @@ func TestWhenTheSourceIsBound(t *testing.T) {
 
 // This test causes no network traffic, because connecting a UDP socket sends nothing.
 func TestDialFromAnAddressThatTheMachineLacks(t *testing.T) {
-	own := source(t.Context(), anywhere)
-	if !own.IsValid() {
+	anywhere := netip.MustParseAddr("192.0.2.1") // a documentation address, which selects the default route
+	plain, err := new(net.Dialer).DialContext(t.Context(), "udp", netip.AddrPortFrom(anywhere, 9).String())
+	if err != nil {
 		t.Skip("needs a default route")
+	}
+	own := plain.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+	if err := plain.Close(); err != nil {
+		t.Fatal(err)
 	}
 	system := System{Source: netip.MustParseAddr("203.0.113.77")}
 	conn, err := system.DialContext(t.Context(), "udp", netip.AddrPortFrom(anywhere, 9).String())

@@ -135,11 +135,11 @@ func inNamespaces(t *testing.T, script string) string {
 	return string(out)
 }
 
-// On Debian, a machine's own host name resolves to 127.0.1.1. Two such machines must still find each other, without
-// listening on unrelated addresses.
+// On Debian, a machine's own host name resolves to 127.0.1.1. The node must refuse to start instead of choosing an
+// address, which could belong to the management network if the cluster's network comes up late.
 func TestHostNamesOfDebian(t *testing.T) {
 	out := inNamespaces(t, "debianhosts.sh")
-	clitest.MustHave(t, out, "* node", "10.9.0.1:7000", "10.9.0.1:7001", "10.9.0.1:7002", "127.0.1.1:7002")
+	clitest.MustHave(t, out, "* node", "10.9.0.1:7000", "10.9.0.1:7001", "10.9.0.1:7002")
 	for _, addr := range []string{"0.0.0.0:700", "*:700", "10.8.0.1:700"} {
 		if strings.Contains(out, addr) {
 			t.Errorf("a node listens on %s:\n%s", addr, out)

@@ -20,8 +20,8 @@ import (
 
 // Config configures the API server and limits the resources that its clients may use.
 type Config struct {
-	// Machines lists the cluster's hosts. If Listen uses this machine's host name, they determine which local address
-	// the server binds to.
+	// Machines lists the cluster's hosts. If Listen uses this machine's host name, they determine whether that name
+	// may resolve to a loopback address.
 	Machines reachable.Hosts
 	settings.API
 	settings.Limits

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net"
 	"net/netip"
+	"net/url"
 	"os"
 	"os/user"
 	"path/filepath"
@@ -58,19 +59,48 @@ func listeners(c *config.Config) []string {
 	return append(addrs, c.Peer.Listen, net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort)))
 }
 
-// checkAddresses returns an error if the node is configured to listen on an IP address that this machine does not
-// have. It skips configs without a systemd unit, because they may be meant for another machine.
+// checkAddresses returns an error if the node's own host name does not identify a reachable address, or if the node is
+// configured to listen on an address that this machine does not have. The second check skips configs without a systemd
+// unit, because they may be meant for another machine.
 func checkAddresses(ctx context.Context, c *config.Config) error {
-	for _, text := range listeners(c) {
-		addr, err := netip.ParseAddrPort(text)
-		if err != nil || c.Service().Unit == "" {
+	cfg := config.NodeConfig(&config.Node{Config: c})
+	hosts := cfg.Peer.Hosts()
+	for _, text := range c.Upstream {
+		if u, err := url.Parse(text); err == nil {
+			hosts.Others = append(hosts.Others, u.Host)
+		}
+	}
+	checked := map[string]bool{"": true}
+	for _, addr := range listeners(c) {
+		host, _, _ := net.SplitHostPort(addr)
+		if checked[host] {
 			continue
 		}
-		l, err := new(net.ListenConfig).Listen(ctx, "tcp", netip.AddrPortFrom(addr.Addr(), 0).String())
+		checked[host] = true
+		if _, err := hosts.Outside(ctx, host); err != nil {
+			return fmt.Errorf("cannot listen on %s: %w", addr, err)
+		}
+		if c.Service().Unit == "" {
+			continue
+		}
+		l, err := hosts.Listen(ctx, new(net.ListenConfig), net.JoinHostPort(host, "0"))
 		if err != nil {
-			return fmt.Errorf("cannot listen on %s, which is not an address of this machine: %w", text, err)
+			return fmt.Errorf("cannot listen on %s, which is not an address of this machine: %w", addr, err)
 		}
 		_ = l.Close()
+	}
+	// A node that listens on all addresses still needs its name, to advertise one of them.
+	if ip, _ := netip.ParseAddr(c.Raftify.BindAddr); ip.IsUnspecified() && !c.Replica() {
+		hosts.Self = cmp.Or(c.Raftify.AdvertiseAddr, hosts.Self)
+		host, _, _ := net.SplitHostPort(hosts.Self)
+		host = cmp.Or(host, hosts.Self)
+		_, err := hosts.Outside(ctx, host)
+		if err == nil && c.Service().Unit != "" {
+			_, err = net.DefaultResolver.LookupHost(ctx, host)
+		}
+		if err != nil {
+			return fmt.Errorf("cannot advertise this node's address: %w", err)
+		}
 	}
 	return nil
 }
