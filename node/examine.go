@@ -22,6 +22,11 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 	f := n.facts()
 	problems := slices.Concat(n.examiner.Examine(f, now), n.health.Problems(), n.clocks.Problems(),
 		n.backups.Problems(now))
+	// A volume that is mounted late hides the empty directory in which the node has started. That directory contains
+	// no chain, so do not warn against the restart that fixes the problem.
+	if f.Cluster.ConfigVersion == 0 && f.Tip == 0 {
+		problems = slices.DeleteFunc(problems, func(p api.Problem) bool { return p.Reason == api.ReasonDamaged })
+	}
 	// Skip the key check on a node that has not joined yet. It has only block 0, whose key may not be the key that the
 	// cluster currently uses.
 	if err := n.rotation.Check(); err != nil && f.Cluster.ConfigVersion > 0 {

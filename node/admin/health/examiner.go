@@ -331,9 +331,9 @@ func noCluster(f *Facts) api.Problem {
 	p := NewProblem(api.ReasonNoCluster, "%s", text)
 	switch {
 	case lost:
-		p.Next = "Start the nodes that still have their data. If the majority is permanently lost, or after a " +
-			"restore, leave this node running, and run `baton recover start` on the machine that holds the chain " +
-			"(RECOVERY.md)."
+		p.Next = "If a data volume is missing or was mounted late, mount it and restart its node. Start the nodes " +
+			"that still have their data. If the majority is permanently lost, or after a restore, leave this node " +
+			"running, and run `baton recover start` on the machine that holds the chain (RECOVERY.md)."
 	case !permitted:
 		p.Next = "For a new chain, start all nodes; if they keep waiting, run `baton bootstrap` on one machine. " +
 			"Never do that for a chain that has run before: mount its data and restart, or run `baton restore` if " +

@@ -232,9 +232,10 @@ func storeProblem(err error) api.Problem {
 			"restore it from its backup and its old data directory instead."
 	} else if errors.Is(err, blockstore.ErrFilesLost) {
 		p.Text += ". Never stop two affected nodes at the same time, because each loses its chain when it stops"
-		p.Next = "Find out what is deleting the files. Save the chain with `baton block export` on a running node, " +
-			"with --state if it prunes blocks. Then on one node at a time, when `baton check --stop NODE` allows it: " +
-			"stop it, run `baton reinit`, and start it."
+		p.Next = "If the data volume was mounted late or has been unmounted, mount it and restart the node. " +
+			"Otherwise, find out what is deleting the files. Save the chain with `baton block export` on a running " +
+			"node, with --state if it prunes blocks. Then on one node at a time, when `baton check --stop NODE` " +
+			"allows it: stop it, run `baton reinit`, and start it."
 	} else {
 		p = problemOf(err, api.ReasonDiskFailing)
 	}
