@@ -197,6 +197,7 @@ func (n *Node) makeClusterParts() {
 	n.health = cluster.NewHealth(cluster.HealthConfig{
 		Disk: cfg.Machine.Disk, DataDir: cfg.DataDir, FreeBytes: uint64(cfg.Limits.FreeBytes), Code: n.base,
 		Clock: n.clocks, Keys: n.rotation, App: cfg.Health, Store: n.store, Speed: &n.speed, LeadLast: cfg.LeadLast,
+		MetaDir: cfg.MetaDir,
 	}, n.raft)
 	upgrade := cluster.UpgradeConfig{
 		ID: cfg.ID, Election: n.raft, View: view, Chain: n.finals, Engine: n.engine, Client: n.client, Proposer: n,

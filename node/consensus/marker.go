@@ -47,8 +47,7 @@ func NewMarker(disk blockstore.FS, dir, id, chainID string) *Marker {
 	return &Marker{
 		disk: disk,
 		path: filepath.Join(dir, id+".member"),
-		text: fmt.Sprintf("%s was a member of chain %s; with an empty data directory it joins and never bootstraps", id,
-			chainID),
+		text: "this node was a member of chain " + chainID + "; with an empty data directory it never bootstraps",
 	}
 }
 
@@ -148,12 +147,31 @@ func (m *Marker) Write(s core.HighWaterMark) error {
 	if m.path == "" || s == m.written || s.Cfg.Ver == 0 {
 		return nil
 	}
-	if err := blockstore.ReplaceFile(m.disk, m.path,
-		fmt.Sprintf("%s\n%x\n", m.text, driver.EncodeStatement(core.Statement{HighWaterMark: s}))); err != nil {
+	content := fmt.Sprintf("%s\n%x\n", m.text, driver.EncodeStatement(core.Statement{HighWaterMark: s}))
+	if err := m.store(content); err != nil {
 		return fmt.Errorf("write the marker file: %w", err)
 	}
 	m.written = s
 	return nil
+}
+
+// sectorBytes is the size of the smallest unit that a disk writes atomically.
+const sectorBytes = 512
+
+// store durably sets the content of the file. Every start must update the marker, even if logs have filled its disk,
+// so an existing file is overwritten in place, which allocates no space. A power failure cannot tear that write,
+// because the file fits in one sector and keeps its size. PostgreSQL updates its control file in the same way.
+func (m *Marker) store(content string) error {
+	if info, err := m.disk.Stat(m.path); err != nil || info.Size() != int64(len(content)) || info.Size() > sectorBytes {
+		return blockstore.ReplaceFile(m.disk, m.path, content)
+	}
+	f, err := m.disk.OpenReadWrite(m.path, "marker")
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt([]byte(content), 0)
+	// The call that created the file may have been interrupted before it synced the directory.
+	return errors.Join(err, f.Sync(), f.Close(), blockstore.SyncDir(m.disk, filepath.Dir(m.path)))
 }
 
 // MarkerSource is the part of driver.Node that a Marker needs.

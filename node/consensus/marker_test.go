@@ -86,6 +86,30 @@ func TestMarker(t *testing.T) {
 	}
 }
 
+// An update must reuse the file, because a full disk has no room for a second one. Even the longest names must
+// therefore fit in a sector.
+func TestMarkerIsUpdatedInPlace(t *testing.T) {
+	dir, name := t.TempDir(), strings.Repeat("n", 64)
+	var files [2]os.FileInfo
+	for i := range files {
+		m := NewMarker(blockstore.Disk(), dir, name, name)
+		mark := core.HighWaterMark{ID: core.NodeID(name), Inc: core.Inc{1}, Boot: 1 << (40 * i), Cfg: oneMember().Version}
+		if err := m.Write(mark); err != nil {
+			t.Fatal(err)
+		}
+		got, err := m.Recorded()
+		if err != nil || got != mark {
+			t.Fatalf("recorded %+v, want %+v: %v", got, mark, err)
+		}
+		if files[i], err = os.Stat(m.path); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !os.SameFile(files[0], files[1]) {
+		t.Error("the update created a new file")
+	}
+}
+
 func TestNoMarker(t *testing.T) {
 	m := NewMarker(blockstore.Disk(), "", "node1", "test")
 	if err := m.Write(core.HighWaterMark{Cfg: oneMember().Version}); err != nil || m.Exists() {

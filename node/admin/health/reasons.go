@@ -250,7 +250,8 @@ var kinds = []kind{
 	},
 	{
 		reason: api.ReasonDiskLow,
-		cause:  "Less than `limits.free_bytes` is free. A leader transfers its leadership.",
+		cause: "Less than `limits.free_bytes` is free, so a leader transfers its leadership. Alternatively, the " +
+			"disk that holds `meta_dir` is full.",
 		advice: "Free space on that disk or enlarge it. If the node stores more history than you need, set a " +
 			"shorter retention.period and restart it. Blocks within that period are never deleted to make room.",
 		guide: "OPERATING.md#limit-the-disk-space",

@@ -24,7 +24,8 @@ const (
 	healthTimeout = 2 * time.Second // a check that takes longer has failed
 	probeEvery    = 5 * time.Second
 	probeFile     = "write.probe"
-	reserveShare  = 4 // the reserve is a quarter of HealthConfig.FreeBytes (PROTOCOL R24)
+	metaFreeBytes = 1 << 20 // enough to rewrite the files in meta_dir
+	reserveShare  = 4       // the reserve is a quarter of HealthConfig.FreeBytes (PROTOCOL R24)
 )
 
 var (
@@ -40,6 +41,8 @@ var ErrNoSpace = errors.New("free space is below the reserve")
 type HealthConfig struct {
 	// DataDir is the directory whose disk must accept writes.
 	DataDir string
+	// MetaDir is a directory whose disk should not be full, although the node can lead without it. It may be empty.
+	MetaDir string
 	// Disk is the file system that contains DataDir.
 	Disk blockstore.FS
 	// Store checks the database files in DataDir (see [blockstore.Store.Check]). Nil disables the check.
@@ -177,6 +180,10 @@ func (h *Health) set(disk, store, app, other error) {
 	var problems []api.Problem
 	if disk != nil {
 		problems = append(problems, problemOf(disk, api.ReasonDiskFailing))
+	} else if h.metaDiskFull() {
+		p := health.NewProblem(api.ReasonDiskLow, "the disk that holds meta_dir %s is full", h.cfg.MetaDir)
+		p.Next = "Free space on that disk. Until then, the node cannot save new keys or its cluster history."
+		problems = append(problems, p)
 	}
 	if store != nil {
 		problems = append(problems, storeProblem(store))
@@ -308,6 +315,14 @@ func (c *asyncCheck) finish() {
 
 // FreeBytes returns the free space on the data directory's disk, as of the last check.
 func (h *Health) FreeBytes() uint64 { return h.free.Load() }
+
+func (h *Health) metaDiskFull() bool {
+	if h.cfg.MetaDir == "" {
+		return false
+	}
+	usage, err := h.cfg.Disk.GetDiskUsage(h.cfg.MetaDir)
+	return err == nil && usage.AvailBytes < metaFreeBytes
+}
 
 // checkFreeSpace returns the free space on the disk that contains dir, and an error if it is less than want.
 func checkFreeSpace(disk blockstore.FS, dir string, want uint64) (free uint64, _ error) {

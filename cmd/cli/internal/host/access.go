@@ -282,6 +282,9 @@ func tryAccess(files, directories []string, dataDir string) error {
 		if err == nil {
 			err = errors.Join(f.Close(), os.Remove(f.Name()))
 		}
+		if errors.Is(err, syscall.ENOSPC) && dir != dataDir {
+			continue // a node needs free space only in its data directory to start
+		}
 		if failed, ok := errors.AsType[*fs.PathError](err); ok {
 			errs = append(errs, fmt.Errorf("write to %s: %w", ExistingDir(dir), failed.Err))
 		}
