@@ -30,6 +30,9 @@ func newCheckCmd(p *Program) *cobra.Command {
 			"still form a majority. A full disk or a missing application version does not count against the\n" +
 			"other voters if ID has the same problem. check reserves nothing, so two operators who check at the\n" +
 			"same time may both succeed. Check and stop one machine at a time (in Ansible, use serial: 1).\n\n" +
+			"check --stop also fails if the node might not start again, because its data disk has less than\n" +
+			"48 MiB free or a disk is failing. On the node's own machine, it also validates the config, the\n" +
+			"keys and the listen addresses.\n\n" +
 			"check --voter ID succeeds if there is a leader, and ID is a voter that has caught up and can store\n" +
 			"blocks. Use it after starting a node. Unlike `baton status --wait`, it ignores the other nodes, as\n" +
 			"well as warnings that do not affect voting, such as a failed backup or an expiring certificate.",
@@ -67,7 +70,12 @@ func (c *nodeCheck) await(cmd *cobra.Command, id, field string, test func(*api.C
 }
 
 func (c *nodeCheck) checkStop(cmd *cobra.Command) error {
-	view, err := c.await(cmd, c.stop, "may_stop", health.MayStop)
+	view, err := c.await(cmd, c.stop, "may_stop", func(view *api.Cluster, id string) error {
+		if err := health.MayStop(view, id); err != nil {
+			return err
+		}
+		return c.admin.CheckRestart(cmd.Context(), id)
+	})
 	if err != nil {
 		return fmt.Errorf("do not stop %s now: %w", c.stop, err)
 	}

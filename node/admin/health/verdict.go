@@ -398,15 +398,37 @@ func HealthyVoter(c *api.Cluster, id string) error {
 	return nil
 }
 
-// MayStop returns nil if member id can be stopped without making the chain less available. Otherwise the error lists
-// the voters that are unavailable. c should be the response for api.TopicCluster.
+// MayStop returns nil if member id can be stopped without making the chain less available, and if its disks would let
+// it start again. Otherwise the error lists the voters that are unavailable, or describes the disk's problem.
+// c should be the response for api.TopicCluster.
 //
 // Some problems on another voter are ignored if member id has them too. Identical machines fail together, and the fix
 // often requires a rolling restart. An unresponsive voter is never ignored. Neither is a failing disk or network,
 // because of two such nodes, one may still be acknowledging blocks while the other is not.
 func MayStop(c *api.Cluster, id string) error {
-	return mayLose(c, id, c.Quorum, api.ReasonDiskFull, api.ReasonCodeMissing, api.ReasonProcessorKey,
-		api.ReasonDamaged, api.ReasonStuck)
+	return cmp.Or(checkRestart(c, id), mayLose(c, id, c.Quorum, api.ReasonDiskFull, api.ReasonCodeMissing,
+		api.ReasonProcessorKey, api.ReasonDamaged, api.ReasonStuck))
+}
+
+// restartBytes is the free space that a start may need to flush the database's log. It is less than the default
+// reserve, so a node whose own chain has filled the disk can still be restarted with a shorter retention period.
+const restartBytes = 48 << 20
+
+// checkRestart returns an error if member id is running, but reports a disk problem that may keep it from starting.
+func checkRestart(c *api.Cluster, id string) error {
+	for _, m := range c.Members {
+		if m.ID != id || !m.Alive || !Fresh(m) {
+			continue
+		}
+		if _, full := Find(m.Problems, api.ReasonDiskFull, api.ReasonDiskLow); full && m.FreeBytes < restartBytes {
+			return fmt.Errorf("it may not start again, because its data disk has %d MiB free and a start needs up "+
+				"to %d MiB: free some space first", m.FreeBytes>>20, restartBytes>>20)
+		}
+		if p, failing := Find(m.Problems, api.ReasonDiskFailing); failing {
+			return fmt.Errorf("it may not start again: %s", p.Text)
+		}
+	}
+	return nil
 }
 
 // MayLoseData is like MayStop, but for a member that will come back without its data directory. The other voters must

@@ -15,7 +15,7 @@ func five() *api.Cluster {
 	for i := 1; i <= 5; i++ {
 		c.Members = append(c.Members, api.ClusterMember{
 			ID: fmt.Sprint("n", i), Addr: fmt.Sprint("h", i), Voter: true, Alive: true,
-			NodeReport: api.NodeReport{Ready: true, Leader: "n1"},
+			NodeReport: api.NodeReport{Ready: true, Leader: "n1", FreeBytes: restartBytes},
 		})
 	}
 	return c
@@ -218,6 +218,24 @@ func TestMayStopWithASharedProblem(t *testing.T) {
 		kill(c, 2, 3)
 		if err := MayStop(c, "n1"); err == nil || !strings.Contains(err.Error(), "n3 (h3) does not respond") {
 			t.Errorf("%s, beside silent voters: %v", reason, err)
+		}
+	}
+}
+
+func TestMayNotStopWithoutRestart(t *testing.T) {
+	for _, reason := range []api.Reason{api.ReasonDiskFull, api.ReasonDiskFailing} {
+		c := five()
+		ail(c, 2, reason)
+		c.Members[2].FreeBytes = 0
+		if err := MayStop(c, "n3"); err == nil || !strings.Contains(err.Error(), "may not start again") {
+			t.Errorf("%s: %v", reason, err)
+		}
+		if MayStop(c, "n4") != nil || MayLoseData(c, "n3") != nil || MayRemove(c, "n3") != nil {
+			t.Errorf("%s: another node may not stop, or the affected node may not be replaced", reason)
+		}
+		kill(c, 2)
+		if err := MayStop(c, "n3"); err != nil {
+			t.Errorf("%s, on a node that is already down: %v", reason, err)
 		}
 	}
 }

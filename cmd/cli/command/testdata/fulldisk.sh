@@ -20,6 +20,7 @@ pay
 cat /dev/zero >"$D/disk/junk" 2>/dev/null || true
 await 'NO SPACE'
 grep ^Next "$D/status"
+baton check --stop node1 2>&1 || true
 rm "$D/disk/junk"
 await OK
 pay

@@ -62,6 +62,22 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 	}, nil
 }
 
+// CheckRestart returns an error if id is the local node, and its files or addresses would keep it from starting. It
+// returns nil for any other node.
+func (n *Node) CheckRestart(ctx context.Context, id string) error {
+	cfg, err := n.Binary.Load(n.ConfigFile)
+	if err != nil || cfg.ID != id {
+		return err
+	}
+	if _, err = n.Binary.OpenLoadedNode(n.ConfigFile, cfg); err == nil {
+		_, err = host.CheckAccess(ctx, n.ConfigFile, cfg, "")
+	}
+	if err != nil {
+		return fmt.Errorf("it could not start again: %w", err)
+	}
+	return nil
+}
+
 // configWarnings describes the node's settings that are valid but may be unintended.
 func (b *Binary) configWarnings(n *config.Node) []string {
 	warnings := append([]string{}, n.AccessWarnings()...)
