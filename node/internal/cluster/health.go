@@ -22,6 +22,7 @@ import (
 const (
 	healthEvery   = 500 * time.Millisecond
 	healthTimeout = 2 * time.Second // a check that takes longer has failed
+	lateMemory    = time.Minute     // how long a late check has to meet a stricter limit; see asyncCheck.judge
 	probeEvery    = 5 * time.Second
 	probeFile     = "write.probe"
 	metaFreeBytes = 1 << 20 // enough to rewrite the files in meta_dir
@@ -268,30 +269,38 @@ type asyncCheck struct {
 	every time.Duration
 	fn    func(ctx context.Context) error // a nil fn always passes
 
-	running chan error // receives the result; nil while no call is running
+	running chan checkResult // nil while no call is running
 	started time.Time
+	lateAt  time.Time // when a call last exceeded healthTimeout
 	last    error
 }
 
-// poll starts the check if it is due, and returns its latest result. A call that has been running for longer than
-// healthTimeout counts as a failure.
+type checkResult struct {
+	err  error
+	took time.Duration
+}
+
+// poll starts the check if it is due, and returns its latest result. A call that takes longer than healthTimeout counts
+// as a failure, both while it is running and after it has returned.
 func (c *asyncCheck) poll(ctx context.Context) error {
 	if c.fn == nil {
 		return nil
 	}
 	if c.running == nil && (c.started.IsZero() || time.Since(c.started) >= c.every) {
-		c.running, c.started = make(chan error, 1), time.Now()
-		go func(result chan error) {
+		c.running, c.started = make(chan checkResult, 1), time.Now()
+		go func(result chan checkResult, started time.Time) {
 			ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 			defer cancel()
-			result <- c.fn(ctx)
-		}(c.running)
+			err := c.fn(ctx)
+			result <- checkResult{err, time.Since(started)}
+		}(c.running, c.started)
 	}
 	if c.running == nil {
 		return c.last
 	}
 	select {
-	case c.last = <-c.running:
+	case result := <-c.running:
+		c.last = c.judge(result)
 		c.running = nil
 	case <-time.After(healthEvery / 10):
 		if d := time.Since(c.started); d > healthTimeout {
@@ -302,13 +311,26 @@ func (c *asyncCheck) poll(ctx context.Context) error {
 	return c.last
 }
 
+// judge returns the outcome of a call that has returned. Nodes with equally slow disks must not take turns at being
+// fit, or they would pass the leadership around. A late success is therefore a failure, and shortly after one, a call
+// must meet the limit by a clear margin (PROTOCOL R24).
+func (c *asyncCheck) judge(r checkResult) error {
+	if r.took >= healthTimeout {
+		c.lateAt = time.Now()
+	}
+	if r.err == nil && r.took > healthTimeout/2 && time.Since(c.lateAt) < lateMemory {
+		return fmt.Errorf("the check took %v", r.took.Round(100*time.Millisecond))
+	}
+	return r.err
+}
+
 // finish waits up to healthTimeout for a running check to return. The limit keeps a hung disk from blocking shutdown.
 func (c *asyncCheck) finish() {
 	if c.running == nil {
 		return
 	}
 	select {
-	case <-c.running: //nolint:errcheck // the result is not needed any more
+	case <-c.running:
 	case <-time.After(healthTimeout):
 	}
 }

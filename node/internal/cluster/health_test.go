@@ -116,8 +116,8 @@ func TestProbeDisk(t *testing.T) {
 	}
 }
 
-// TestCheckThatHangs verifies that a hanging health check counts as failed and is not started a second time. Once it
-// returns, its result is used.
+// TestCheckThatHangs verifies that a hanging health check counts as failed and is not started a second time. It passes
+// again once a later call returns in time.
 func TestCheckThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
@@ -135,8 +135,8 @@ func TestCheckThatHangs(t *testing.T) {
 		}
 		close(release)
 		synctest.Wait()
-		if err := c.poll(t.Context()); err != nil {
-			t.Errorf("the check has passed, the result is %v", err)
+		if err := c.poll(t.Context()); err == nil {
+			t.Error("a late result counts as a success")
 		}
 		time.Sleep(2 * time.Second) //nolint:forbidigo // fake clock
 		if err := c.poll(t.Context()); err != nil || calls.Load() != 2 {
@@ -144,6 +144,41 @@ func TestCheckThatHangs(t *testing.T) {
 		}
 		c.finish()
 	})
+}
+
+// TestSlowCheckDoesNotFlap verifies that a slow check fails steadily. Each time that it passed, an equally slow leader
+// would transfer its leadership to this node.
+func TestSlowCheckDoesNotFlap(t *testing.T) {
+	const late, almostLate = 3 * time.Second, 1800 * time.Millisecond
+	for name, test := range map[string]struct {
+		durations []time.Duration // of consecutive calls, repeating
+		changes   int
+	}{
+		"always late":      {[]time.Duration{late}, 1},
+		"around the limit": {[]time.Duration{late, almostLate, almostLate}, 1},
+		"never late":       {[]time.Duration{almostLate}, 0},
+		"late once":        {append([]time.Duration{late}, slices.Repeat([]time.Duration{almostLate}, 100)...), 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			calls, changes, failing := 0, 0, false
+			c := asyncCheck{every: probeEvery, fn: func(context.Context) error {
+				<-time.After(test.durations[calls%len(test.durations)])
+				calls++
+				return nil
+			}}
+			for range 3 * lateMemory / healthEvery {
+				if (c.poll(t.Context()) != nil) != failing {
+					failing = !failing
+					changes++
+				}
+				<-time.After(healthEvery)
+			}
+			<-time.After(late)
+			if changes != test.changes {
+				t.Errorf("%s: the result changed %d times, want %d", name, changes, test.changes)
+			}
+		})
+	}
 }
 
 // TestHealthOfStore verifies that a node with a corrupt store is unfit to lead. A node that is configured with LeadLast
