@@ -184,6 +184,7 @@ func TestCopiesOfAConfigKeepItsSecrets(t *testing.T) {
 			_, err := baton.Init(InitOptions{Out: dir, Hosts: []string{"10.0.0.1"}})
 			must(err)
 			like := filepath.Join(dir, "node1", "config.json")
+			must(os.Chmod(like, 0o600))
 			must(baton.Edit(like, func(c *Config) error { return c.Set(tt.key, tt.value) }, nil))
 			must(os.Chmod(like, tt.original))
 

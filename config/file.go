@@ -2,16 +2,19 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 
+	"github.com/baton-ha/baton/raftify/shellquote"
 	"github.com/baton-ha/baton/raftify/strictjson"
 )
 
@@ -36,8 +39,46 @@ func (c *Config) Encode() []byte {
 // secret reports whether a copy of c may contain a secret and must therefore be hidden from other users. We cannot
 // recognize secrets in the app section, so a config whose original file was private also counts as secret.
 func (c *Config) secret() bool {
-	return c.private || strings.HasPrefix(c.Index.Database, "postgres") ||
-		slices.ContainsFunc(c.Bridges, func(b Bridge) bool { return slices.ContainsFunc(b.RPC, mayHaveKey) })
+	return c.private || strings.HasPrefix(c.Index.Database, "postgres") || len(c.inlineSecrets()) > 0
+}
+
+// urlPassword matches a URL inside JSON, up to the end of a password in its user info or its query.
+var urlPassword = regexp.MustCompile(`://[^/"]*:[^/"]+@|://[^"]*[?&]\w*password=[^&"]+`)
+
+// inlineSecrets maps the URLs in c that contain a password, or may contain an API key, to their config keys.
+func (c *Config) inlineSecrets() map[string]string {
+	found := map[string]string{}
+	for key, value := range c.Values() {
+		for _, secret := range urlPassword.FindAllString(value, -1) {
+			found[secret] = key
+		}
+	}
+	for i := range c.Bridges {
+		for _, url := range c.Bridges[i].RPC {
+			if mayHaveKey(url) {
+				found[url] = "bridges"
+			}
+		}
+	}
+	return found
+}
+
+// checkNewSecrets returns an error if the file at path, from which c was read, is world-readable and c contains a
+// secret that is not in known. A secret that is already exposed does not block other changes.
+func (c *Config) checkNewSecrets(path string, known map[string]string) error {
+	for secret, key := range c.inlineSecrets() {
+		if c.private || known[secret] != "" {
+			continue
+		}
+		next := fmt.Sprintf("run `chmod 600 %s` first", shellquote.Path(path))
+		if key == "index.database" {
+			next = "put the value in a file with mode 0600, and set the key to file:PATH"
+		} else if group := c.service.Value("Group"); group != "" {
+			next = fmt.Sprintf("run `chgrp %s %s && chmod 640 %[2]s` first", group, shellquote.Path(path))
+		}
+		return fmt.Errorf("%s contains a password or an API key, but the config file is world-readable: %s", key, next)
+	}
+	return nil
 }
 
 // mayHaveKey reports whether url contains user info, a path or a query. RPC providers put API keys in any of these.
@@ -181,8 +222,8 @@ func (c *Config) Set(key, text string) error {
 
 // Edit atomically modifies the config file at path. It calls change with the values in the file, which do not include
 // environment overrides and need not be valid. If check is not nil, Edit then calls it with the result as
-// [Program.Load] would return it. The file is left unchanged if the result is invalid or either function returns an
-// error. Concurrent calls are serialized.
+// [Program.Load] would return it. The file is left unchanged if the result is invalid, if it would add a password to
+// a world-readable file, or if either function returns an error. Concurrent calls are serialized.
 func (p Program) Edit(path string, change, check func(*Config) error) error {
 	dir, err := os.Open(filepath.Dir(path))
 	if err != nil {
@@ -206,6 +247,7 @@ func (p Program) edited(path string, change func(*Config) error) ([]byte, *Confi
 	if err != nil {
 		return nil, nil, err
 	}
+	known := c.inlineSecrets()
 	if err := change(c); err != nil {
 		return nil, nil, err
 	}
@@ -213,5 +255,6 @@ func (p Program) edited(path string, change func(*Config) error) ([]byte, *Confi
 	if _, err := decode(data); err != nil {
 		return nil, nil, err
 	}
-	return data, c, p.complete(c, c.service.getenv)
+	exposed := c.checkNewSecrets(path, known) // before the environment overrides any values
+	return data, c, cmp.Or(p.complete(c, c.service.getenv), exposed)
 }

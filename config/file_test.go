@@ -86,6 +86,29 @@ func TestEdit(t *testing.T) {
 	}
 }
 
+func TestEditDoesNotExposePasswords(t *testing.T) {
+	t.Setenv("BATON_INDEX_DATABASE", "sqlite:index") // an override must not hide the value in the file
+	for _, pair := range [][2]string{
+		{"index.database", "postgres://me:hunter2@db/index"},
+		{"index.database", "postgresql://db/index?user=me&password=hunter2"},
+		{"app", `{"feed": "https://me:hunter2@feed"}`},
+	} {
+		path := configFile(t)
+		err := setKey(path, pair[0], pair[1])
+		if err == nil || !strings.Contains(err.Error(), "world-readable") ||
+			strings.Contains(err.Error()+string(contentOf(t, path)), "hunter2") {
+			t.Errorf("%v: %v", pair, err)
+		}
+		if err := errors.Join(
+			setKey(path, "index.database", "postgres://me@db:5432/index"),
+			os.Chmod(path, 0o640), setKey(path, pair[0], pair[1]),
+			os.Chmod(path, 0o644), setKey(path, "log.level", "warn"),
+		); err != nil {
+			t.Errorf("%v: a change that exposes nothing was refused: %v", pair, err)
+		}
+	}
+}
+
 func TestConcurrentEdits(t *testing.T) {
 	path := configFile(t)
 	var edits sync.WaitGroup

@@ -117,6 +117,7 @@ func newConfigSetCmd(p *Program) *cobra.Command {
 		Long: "set changes one or more keys atomically. It refuses the change if the resulting config is invalid,\n" +
 			"or if the node could not start or find its data with it. Strings and durations need no quotes, a\n" +
 			"list of strings may be comma-separated, and all other values are JSON.\n\n" +
+			"Even with --force, set refuses to add a URL with a password to a world-readable file.\n\n" +
 			"set prints the keys that changed, and which of them require a restart. If the file already\n" +
 			"contains the values, set leaves it untouched and succeeds.",
 		Example: "  baton config set retention.period 168h log.level warn",
