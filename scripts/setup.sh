@@ -27,6 +27,9 @@ for group; do
 		;;
 	lab)
 		need mmdebstrap
+		need mkfs.ext4 e2fsprogs
+		need mkfs.xfs xfsprogs
+		need python3
 		need ssh-keygen openssh-client
 		[[ -e /usr/share/keyrings/debian-archive-keyring.gpg ]] || missing+=(debian-archive-keyring)
 		need ip iproute2

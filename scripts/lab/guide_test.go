@@ -214,7 +214,17 @@ func TestGuide(t *testing.T) {
 						`-f '{{.Path}}/cmd/cometbft@{{.Version}}' github.com/cometbft/cometbft)"`),
 				}
 			}
-			runScenario(t, readScenario(t, file), home)
+			if !strings.HasPrefix(name, "power") {
+				runScenario(t, readScenario(t, file), home)
+				return
+			}
+			home["payer"] = "testdata/payer.sh"
+			for _, fs := range []string{"ext4", "xfs"} {
+				t.Run(fs, func(t *testing.T) {
+					t.Setenv("FS", fs)
+					runScenario(t, readScenario(t, file), home)
+				})
+			}
 		})
 	}
 }

@@ -3,7 +3,7 @@
 #
 #   lab.sh boot MACHINE...      power machines on and wait until they have booted; a new machine gets a fresh disk
 #   lab.sh on MACHINE [SCRIPT]  open a root shell on a machine, or run a script there
-#   lab.sh cut MACHINE...       cut the power (unlike in a real outage, the page cache survives)
+#   lab.sh cut MACHINE...       cut the power, which loses all unsynced data except on the shared volume
 #   lab.sh wipe MACHINE...      cut the power and erase the disk
 #   lab.sh unplug MACHINE...    disconnect the network cable; `plug` reconnects it
 #   lab.sh down                 wipe all machines, and remove their network and shared volume
@@ -14,7 +14,7 @@
 #
 # LAB is the directory that holds the disks (default: /var/lib/baton-lab). The files in $LAB/home are copied to /root on
 # each new machine. SUITE is the Debian release for new machines (default: bookworm). Its image is built once and cached
-# in /var/cache/baton-lab.
+# in /var/cache/baton-lab. FS is the file system of new disks: ext4 (the default) or xfs.
 set -euo pipefail
 umask 022
 LAB=$(realpath -m "${LAB:-/var/lib/baton-lab}")
@@ -61,6 +61,7 @@ init_pid() {
 }
 
 is_off() { [[ ! -d $LAB/$1 ]] || flock -n "$LAB/$1" true; }
+is_detached() { [[ -z $(losetup --associated "$LAB/$1/fs.img") ]]; }
 has_booted() { [[ $( (on "$1" 'systemctl is-system-running --wait') 2>/dev/null </dev/null) =~ running|degraded ]]; }
 remove_cgroup() { [[ ! -d $1 ]] || find "$1" -depth -type d -delete 2>/dev/null; }
 
@@ -88,13 +89,16 @@ make_switch() {
 	ip -n "$name" link add switch up type bridge
 }
 
-# make_disk MACHINE creates a new machine's disk, an overlay with the files that differ from the shared image.
+# make_disk MACHINE creates a new machine's disk, which stores the files that differ from the shared image. The first
+# boot moves the initial files onto it.
 make_disk() {
 	local disk=$LAB/$1/disk image
 	image=/var/cache/baton-lab/${SUITE:-bookworm}-$(cksum <<<$packages | cut -d' ' -f1)
 	make_image "$image"
-	mkdir -p "$LAB/$1"/{work,root} "$disk/etc/systemd/network"
+	mkdir -p "$LAB/$1"/{fs,root} "$disk/etc/systemd/network"
 	ln -s "$image" "$LAB/$1/image"
+	truncate -s 4G "$LAB/$1/fs.img"
+	"mkfs.${FS:-ext4}" -q "$LAB/$1/fs.img"
 	echo "$1" >"$disk/etc/hostname"
 	tr -d - </proc/sys/kernel/random/uuid >"$disk/etc/machine-id"
 	printf '127.0.0.1 localhost\n127.0.1.1 %s\n' "$1" >"$disk/etc/hosts"
@@ -117,7 +121,10 @@ boot() {
 	for machine; do
 		[[ -d $LAB/$machine ]] || make_disk "$machine"
 		if is_off "$machine"; then
-			setsid -f flock -o "$LAB/$machine" "$self" power "$machine" &>>"$LAB/$machine/log" </dev/null
+			# A disk that is still attached would be mounted with its old page cache.
+			await is_detached "$machine" || die "the disk of $machine is still in use"
+			setsid -f flock -o "$LAB/$machine" unshare --mount "$self" power "$machine" \
+				&>>"$LAB/$machine/log" </dev/null
 		fi
 	done
 	for machine; do
@@ -127,8 +134,18 @@ boot() {
 
 # power MACHINE runs a machine until it powers off. When a machine reboots, the kernel terminates its systemd with
 # SIGHUP (status 129), and the loop starts it again.
+#
+# It mounts the disk in its own mount namespace, so that no other namespace can inherit the mount and keep it alive.
+# Other processes reach the disk through the link "mounted".
 power() {
-	local status=129
+	local status=129 dir=$LAB/$1
+	mount -o loop "$dir/fs.img" "$dir/fs"
+	ln -sfn "/proc/$$/root$dir/fs" "$dir/mounted"
+	if [[ -d $dir/disk ]]; then
+		mv "$dir/disk" "$dir/fs"
+		mkdir "$dir/fs/work"
+		sync -f "$dir/fs"
+	fi
 	while ((status == 129)); do
 		status=0
 		mkdir -p "$cgroup/$1"
@@ -147,7 +164,7 @@ init() {
 	cd "$LAB/$1"
 	ip link add eth0 address "02:00:00:00:00:0$(number "$1")" type veth peer name "$1" netns "$name"
 	ip -n "$name" link set dev "$1" master switch up
-	mount -t overlay -o lowerdir=image/,upperdir=disk,workdir=work overlay root
+	mount -t overlay -o lowerdir=image/,upperdir=fs/disk,workdir=fs/work overlay root
 	cd root
 	mount -t proc proc proc
 	mount --bind proc/sys/net proc/sys/net
@@ -194,13 +211,26 @@ switch_off() {
 	is_off "$1"
 } 2>/dev/null
 
-cut_power() {
+kill_machines() {
 	for machine; do switch_off "$machine" || true; done
 	for machine; do await switch_off "$machine" || die "$machine is still on"; done
 }
 
+# cut_power MACHINE... freezes all the machines first, so that they fail at the same moment and never see a disk error.
+# It stops their disks before it kills their processes, because unmounting a disk would flush it.
+cut_power() {
+	local running=() flushed=()
+	for machine; do is_off "$machine" || running+=("$machine"); done
+	for machine in "${running[@]}"; do echo 1 >"$cgroup/$machine/cgroup.freeze" || true; done
+	for machine in "${running[@]}"; do
+		python3 "${self%/*}/stopdisk.py" "$LAB/$machine"/{mounted,fs.img} || flushed+=("$machine")
+	done
+	kill_machines "$@"
+	((${#flushed[@]} == 0)) || die "failed to discard the unsynced data of ${flushed[*]}"
+}
+
 wipe() {
-	cut_power "$@"
+	kill_machines "$@"
 	for machine; do [[ ! -L $LAB/$machine/image ]] || rm -rf "${LAB:?}/$machine"; done
 }
 

@@ -20,6 +20,8 @@
 //	replace OLD -> NEW       from here on, replace OLD with NEW in the chapters
 //	reset                    clear all aliases and replacements
 //
+// Scenarios whose names start with "power" run twice, on ext4 and on XFS.
+//
 // To run one scenario with an existing package, and keep its machines if it fails:
 //
 //	go -C scripts/lab test -v -run TestGuide/service -deb "$PWD"/dist/baton_*.deb -keep
