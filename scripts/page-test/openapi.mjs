@@ -101,13 +101,15 @@ export async function checkOpenAPI(node, sender) {
   };
   const mayRefuse = /bridges\/{name}|^\/leader$/;
   for (const [path, { get }] of Object.entries(document.paths)) {
-    if (!get?.responses[200].content['application/json']) continue;
+    if (!get?.responses[200].content['application/json'] || path === '/v1/maps/{name}') continue;
     const given = get.parameters.filter((p) => p.in === 'query' && (p.required || ['proof', 'q'].includes(p.name)));
     const query = new URLSearchParams(given.map((p) => [p.name, values[p.name] ?? '1']));
     const url = path.replace(/{(\w+)}/g, (_, name) => values[name] ?? '1') + (query.size ? `?${query}` : '');
     await ask(path, url, mayRefuse.test(path) ? undefined : 200);
   }
   await ask('/v1/accounts/{pubkey}', `/v1/accounts/${sender.account}?height=1`, 200);
+  for (const rest of ['lots?limit=1', 'lots?key=none&proof=1', 'ids?key=[]&proof=1'])
+    await ask('/v1/maps/{name}', `/v1/maps/${rest}`, 200);
   assert.ok(asked.has('get /v1/app/offers') && asked.has('get /v1/search'));
 }
 

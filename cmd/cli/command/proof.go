@@ -25,10 +25,11 @@ func newProofVerifyCmd(p *Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify FILE|- [--genesis FILE | --config FILE | --processor-key HEX]",
 		Short: "Verify a state proof offline",
-		Long: "verify reads a response of GET /v1/state/{key}?proof=1 or GET /v1/accounts/{pubkey}?proof=1 from a\n" +
-			"file, or from stdin if FILE is -. It verifies that the key had the given value, or no value, after\n" +
-			"a block signed by the processor key. It works offline, and trusts only the keys in the genesis\n" +
-			"file and the hash of block 0.\n\n" +
+		Long: "verify reads a proof from a file, or from stdin if FILE is -. To get a proof, run\n" +
+			"`baton query MAP KEY --proof`, or add proof=1 to a request for an account, a map entry or a state\n" +
+			"entry. verify checks that the key had the given value, or no value, after a block signed by the\n" +
+			"processor key. Check that the key in its output is the key that you asked for. It works offline,\n" +
+			"and trusts only the keys in the genesis file and the hash of block 0.\n\n" +
 			"A proof includes the key rotations that lead up to its signer. To detect that the signer has since\n" +
 			"been replaced, pass --keys.",
 		Args: cobra.ExactArgs(1),
@@ -87,7 +88,11 @@ func readProofFile(cmd *cobra.Command, path string) ([]byte, error) {
 
 func provenText(p *operator.Proven) string {
 	text := fmt.Sprintf("proven: after block %d (%s) of chain %s\n", p.Height, p.BlockHash, p.ChainID)
-	switch a := p.Account; {
+	switch a, e := p.Account, p.Entry; {
+	case e != nil && p.Present:
+		return text + fmt.Sprintf("map %s had the key %s with the value %s\n", e.Map, e.Key, e.Value)
+	case e != nil:
+		return text + fmt.Sprintf("map %s had no entry with the key %s\n", e.Map, e.Key)
 	case a != nil && p.Present:
 		return text + fmt.Sprintf("account %s had nonce %d and balances %v\n", a.PublicKey, a.Nonce, a.Balances)
 	case a != nil:

@@ -93,7 +93,7 @@ func newRoot(p *Program) *cobra.Command {
 	docs.Hidden = true
 	root.AddCommand(docs)
 	addTo(root, GroupGettingStarted, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p), newAccountCmd(p),
-		newDevCmd(p), newVersionCmd(p),
+		newDevCmd(p), newQueryCmd(p), newVersionCmd(p),
 		flagset.Group("key", "Generate, encrypt and rotate keys", newKeyNewCmd(p), newKeyShowCmd(p),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p),
 			newKeyBackupCmd(p)),

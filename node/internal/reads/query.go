@@ -216,12 +216,18 @@ func (r *Reader) queryError(st *chain.State, path string, err error) error {
 	switch {
 	case errors.Is(err, chain.ErrNoQuery):
 		return api.NotFound(fmt.Sprintf("the application returned no result for path %q", path))
+	case errors.Is(err, chain.ErrNoMap):
+		return api.NotFound(err.Error())
+	case errors.Is(err, chain.ErrNoCode):
+		return api.Unavailable(err.Error())
 	case errors.Is(err, chain.ErrQueryArgs):
 		return api.Malformed(err.Error())
 	case errors.Is(err, chain.ErrQuery), errors.Is(err, chain.ErrQueryTooLarge):
 		e := api.Rejected(err.Error())
 		e.AppCode, e.Retryable = chain.RejectionOf(err)
 		return e
+	case errors.Is(err, chain.ErrBadMapKey), errors.Is(err, chain.ErrBadSpan):
+		return api.Malformed(err.Error())
 	}
 	return r.ClientError(st, err)
 }

@@ -53,12 +53,17 @@ func newCluster(t *testing.T, processors int) *testCluster {
 
 func makeCluster(t *testing.T, processors int, virtual bool) *testCluster {
 	t.Helper()
+	return makeAppCluster(t, processors, virtual, chain.Ledger{})
+}
+
+func makeAppCluster(t *testing.T, processors int, virtual bool, app chain.App) *testCluster {
+	t.Helper()
 	w := &testCluster{t: t, virtual: virtual}
 	balances := apptest.Balances{"ann": {chain.NativeAsset: 1_000_000}}
 	for i := range 8 {
 		balances[fmt.Sprintf("sender%d", i)] = map[string]uint64{chain.NativeAsset: 1000}
 	}
-	w.Cluster = apptest.NewCluster(t, processors, chain.Ledger{}, apptest.Options{
+	w.Cluster = apptest.NewCluster(t, processors, app, apptest.Options{
 		Balances: balances, Virtual: virtual,
 		Node: func(cfg *node.Config) {
 			w.host, _, _ = net.SplitHostPort(cfg.API.Listen)

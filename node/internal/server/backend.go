@@ -58,6 +58,11 @@ type Backend interface {
 	// QueryAt runs an application query. It returns the JSON result and the height of the state that was read. If the
 	// query is rejected, an [*api.Error] gives the reason.
 	QueryAt(ctx context.Context, path string, args url.Values, at api.ReadAt) ([]byte, block.Height, error)
+	// Maps lists the application's maps and queries. MapPage returns up to limit entries of a map, and MapEntry returns
+	// the entry for a key in JSON form. An [*api.Error] reports an unknown map, or an invalid cursor or key.
+	Maps(ctx context.Context, at api.ReadAt) (api.Maps, error)
+	MapPage(ctx context.Context, name, cursor string, limit int, at api.ReadAt) (api.MapPage, error)
+	MapEntry(ctx context.Context, name, key string, proof bool, at api.ReadAt) (api.MapEntry, error)
 	// DryRun executes a transaction, which may be unsigned, against an up-to-date (linearizable) state and discards
 	// the changes. If the request is rejected, an [*api.Error] gives the reason.
 	DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error)

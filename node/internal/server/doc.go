@@ -94,6 +94,9 @@
 // ?consistency=local works as it does for accounts. ?at_height=H reads the state at a recent height, so that a client
 // can compare the responses of several nodes.
 //
+// GET /v1/maps lists the application's maps, and GET /v1/maps/NAME returns a page of entries or, with ?key, one entry.
+// Reading a map has the same limits and consistency levels as a query.
+//
 // # Admin socket
 //
 // data_dir/admin.sock has mode 0600, so file permissions decide who may administer the node. Admin requests are never

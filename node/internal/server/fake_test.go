@@ -259,6 +259,16 @@ func (b *backend) QueryAt(
 	return answer, *cmp.Or(at.Height, new(b.Latest(ctx))), err
 }
 
+func (b *backend) Maps(context.Context, api.ReadAt) (api.Maps, error) { return api.Maps{}, nil }
+
+func (b *backend) MapPage(context.Context, string, string, int, api.ReadAt) (api.MapPage, error) {
+	return api.MapPage{}, api.NotFound("this ledger has no maps")
+}
+
+func (b *backend) MapEntry(context.Context, string, string, bool, api.ReadAt) (api.MapEntry, error) {
+	return api.MapEntry{}, api.NotFound("this ledger has no maps")
+}
+
 func (b *backend) DryRun(_ context.Context, tx *block.Tx) (api.DryRun, error) {
 	return api.DryRun{DryRun: true, Hash: tx.Hash()}, nil
 }

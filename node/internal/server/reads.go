@@ -245,6 +245,16 @@ func parseConsistency(query url.Values) (local bool, err error) {
 		"consistency: " + quote(query.Get("consistency")) + " is neither linearizable nor local")
 }
 
+// parseReadAt parses ?consistency and ?at_height.
+func parseReadAt(query url.Values) (api.ReadAt, error) {
+	local, err := parseConsistency(query)
+	if err != nil || !query.Has("at_height") {
+		return api.ReadAt{Local: local}, err
+	}
+	h, err := heightParam(query, "at_height")
+	return api.ReadAt{Local: local, Height: &h}, err
+}
+
 // parseSwitch parses a boolean query parameter: 0, 1, false or true. The default is false.
 func parseSwitch(query url.Values, name string) (bool, error) {
 	switch query.Get(name) {
@@ -323,17 +333,9 @@ func leaderOf(status api.Status) api.Leader {
 // getApp handles GET /v1/app/{path...}. It runs an application query and responds with the result.
 func (s *Server) getApp(w http.ResponseWriter, r *http.Request) error {
 	args := r.URL.Query()
-	local, err := parseConsistency(args)
+	at, err := parseReadAt(args)
 	if err != nil {
 		return err
-	}
-	at := api.ReadAt{Local: local}
-	if args.Has("at_height") {
-		h, err := heightParam(args, "at_height")
-		if err != nil {
-			return err
-		}
-		at.Height = &h
 	}
 	args.Del("consistency")
 	args.Del("at_height")

@@ -82,6 +82,9 @@ var (
 		name: "consistency", value: choice("linearizable", "local"),
 		doc: "With local, the node reads its own state, which may be stale, and needs no leader.",
 	}
+	paramAtHeight = param{
+		name: "at_height", value: valueNumber, doc: "Reads the state as of this block, which must be recent.",
+	}
 	paramProof  = param{name: "proof", value: valueSwitch, doc: "Includes a proof that can be verified offline."}
 	paramPubkey = param{name: "pubkey", value: valueAccount, doc: "The account ID: its first key, or a 0x address."}
 	paramBridge = param{name: "name", value: valueText, doc: "The name of the bridge."}
@@ -142,13 +145,27 @@ func (s *Server) routes(scrape http.Handler) []route {
 			paramConsistency, paramProof,
 		},
 	}, {
+		method: get, path: "/v1/maps", pool: s.reads, handle: s.getMaps,
+		name: "getMaps", summary: "Lists the application's maps and queries.", answer: api.Maps{},
+		params: []param{paramConsistency},
+	}, {
+		method: get, path: "/v1/maps/{name...}", pool: s.reads, handle: s.getMap,
+		name: "getMap", summary: "Returns a page of a map's entries, or the entry for one key.",
+		params: []param{
+			{name: "name", value: valueText, doc: "The name of the map."},
+			{name: "key", value: valueText, doc: `Selects one entry. A key in JSON, such as "A1" or ["gold",7].`},
+			{name: "cursor", value: valueText, doc: "The value of next in the previous page."},
+			{name: "limit", value: valueNumber, doc: "Page size: 100 entries by default, at most 1000."},
+			paramConsistency, paramAtHeight, paramProof,
+		},
+		answer: oneOf{api.MapPage{}, api.MapEntry{}},
+	}, {
 		method: get, path: "/v1/app/{path...}", pool: s.reads, handle: s.getApp,
 		name: "query", answer: json.RawMessage{},
 		summary: "Runs an application query. Parameters not listed here are passed to the application.",
 		params: []param{
 			{name: "path", value: valueText, doc: "The name of the query."},
-			paramConsistency,
-			{name: "at_height", value: valueNumber, doc: "Reads the state as of this block, which must be recent."},
+			paramConsistency, paramAtHeight,
 		},
 		moreParams: true,
 	}, {

@@ -74,16 +74,22 @@ type Proven struct {
 	Genesis   block.Hash   `json:"genesis"`
 	Height    block.Height `json:"height"`
 	BlockHash block.Hash   `json:"block_hash"`
-	Key       api.Hex      `json:"key"`
+	Key       api.Hex      `json:"key,omitempty"` // the state key, except for a map entry
 	Present   bool         `json:"present"`
 	Value     api.Hex      `json:"value"`
 	// Account is set if the proof came from an account response.
 	Account *api.Account `json:"account,omitempty"`
+	// Entry is set if the proof is for an entry of a map.
+	Entry *api.MapEntry `json:"entry,omitempty"`
 }
 
 // VerifyProof verifies the proof in an API response, and checks that the rest of the response agrees with it.
 // t.Signers must be set.
 func (t Trust) VerifyProof(data []byte, keys KeysFile) (*Proven, error) {
+	var kind struct{ Map string }
+	if json.Unmarshal(data, &kind) == nil && kind.Map != "" {
+		return t.verifyMapEntry(data, keys)
+	}
 	p, account, entry, err := api.ReadProof(data)
 	switch {
 	case err != nil:
@@ -96,6 +102,33 @@ func (t Trust) VerifyProof(data []byte, keys KeysFile) (*Proven, error) {
 	if err != nil {
 		return nil, err
 	}
+	proven, err := t.verifyState(p, keys)
+	if err == nil && account != nil {
+		account.Proof = nil
+		proven.Account = account
+	}
+	return proven, err
+}
+
+func (t Trust) verifyMapEntry(data []byte, keys KeysFile) (*Proven, error) {
+	var e api.MapEntry
+	if err := json.Unmarshal(data, &e); err != nil {
+		return nil, fmt.Errorf("read proof: %w: %w", api.ErrBadProof, err)
+	}
+	e, err := client.CheckMapEntry(e)
+	if err != nil {
+		return nil, err
+	}
+	proven, err := t.verifyState(&e.Proof.Schema, keys)
+	if err != nil {
+		return nil, err
+	}
+	e.Proof = nil
+	proven.Key, proven.Present, proven.Value, proven.Entry = nil, e.Present, api.Hex(e.Value), &e
+	return proven, nil
+}
+
+func (t Trust) verifyState(p *api.StateProof, keys KeysFile) (*Proven, error) {
 	// Check the chain first. Otherwise a proof from another chain would fail with a misleading error about invalid key
 	// rotations.
 	if err := t.checkChain(p.Header.ChainID, p.ChainGenesis()); err != nil && len(p.Rotations) > 0 {
@@ -113,12 +146,9 @@ func (t Trust) VerifyProof(data []byte, keys KeysFile) (*Proven, error) {
 	if err != nil {
 		return nil, err
 	}
-	if account != nil {
-		account.Proof = nil
-	}
 	return &Proven{
 		OK: true, ChainID: p.Header.ChainID, Height: p.Header.Height, BlockHash: p.BlockHash, Key: p.Key,
-		Genesis: p.ChainGenesis(), Present: p.Present, Value: p.Value, Account: account,
+		Genesis: p.ChainGenesis(), Present: p.Present, Value: p.Value,
 	}, nil
 }
 

@@ -2,6 +2,7 @@
 package output
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -23,14 +24,33 @@ func Result(cmd *cobra.Command, asJSON bool, value any, format string, args ...a
 
 // JSON prints v as one indented JSON value. It escapes terminal control characters, but not HTML.
 func JSON(cmd *cobra.Command, v any) error {
-	var text, escaped strings.Builder
+	var text strings.Builder
 	enc := json.NewEncoder(&text)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
 	if err := enc.Encode(v); err != nil {
 		return err
 	}
-	for _, r := range text.String() {
+	return printJSON(cmd, text.String())
+}
+
+// JSONLine prints JSON values on one line, separated by two spaces. It escapes them like [JSON].
+func JSONLine(cmd *cobra.Command, values ...json.RawMessage) error {
+	var line bytes.Buffer
+	for i, v := range values {
+		if i > 0 {
+			line.WriteString("  ")
+		}
+		if err := json.Compact(&line, v); err != nil {
+			return err
+		}
+	}
+	return printJSON(cmd, line.String()+"\n")
+}
+
+func printJSON(cmd *cobra.Command, text string) error {
+	var escaped strings.Builder
+	for _, r := range text {
 		if terminal.IsPrintable(r) {
 			escaped.WriteRune(r)
 			continue

@@ -61,6 +61,19 @@ func (b backend) QueryAt(context.Context, string, url.Values, api.ReadAt) ([]byt
 	return nil, 0, api.NotFound("this ledger does not support queries")
 }
 
+// Maps implements server.Backend. The peer has no applications.
+func (b backend) Maps(context.Context, api.ReadAt) (api.Maps, error) { return api.Maps{}, nil }
+
+// MapPage implements server.Backend.
+func (b backend) MapPage(context.Context, string, string, int, api.ReadAt) (api.MapPage, error) {
+	return api.MapPage{}, api.NotFound("this ledger has no maps")
+}
+
+// MapEntry implements server.Backend.
+func (b backend) MapEntry(context.Context, string, string, bool, api.ReadAt) (api.MapEntry, error) {
+	return api.MapEntry{}, api.NotFound("this ledger has no maps")
+}
+
 // DryRun implements server.Backend.
 func (b backend) DryRun(context.Context, *block.Tx) (api.DryRun, error) {
 	return api.DryRun{}, api.NotFound("this ledger has no dry runs")
