@@ -76,6 +76,21 @@ export const scenarios = {
     assert.deepEqual(await call(liars), [nodes[0].url]);
   },
 
+  async 'a node hides a map entry behind the proof for another key'({ nodes, call, cluster }) {
+    const { hash } = await call(({ me }) =>
+      me.send([
+        { type: 'offer', asset: 'gold', count: 1, price: 1 },
+        { type: 'buy', asset: 'gold', count: 1, limit: 1, order: 'a&b' },
+      ]),
+    );
+    const other = await (await fetch(`${cluster.nodes[0].url}/v1/maps/orders?proof=1&key=["${bob}","x"]`)).json();
+    const order = async ({ client, me }, id) => (await client.mapEntry('orders', [me.account, id])).value;
+    assert.equal(await call(order, 'missing'), undefined);
+    nodes[0].edit('/v1/maps/', () => other);
+    assert.equal(await call(order, 'a&b'), hash);
+    assert.deepEqual(await call(liars), [nodes[0].url]);
+  },
+
   async 'all nodes forge the same proof'({ nodes, call }) {
     const forge = (text) => text.replaceAll('6e61746976650203e8', '6e61746976650203e9').replace('"1000"', '"1001"');
     for (const node of nodes) node.edit('/v1/accounts/', (a) => JSON.parse(forge(JSON.stringify(a))));

@@ -18,6 +18,8 @@ import type {
   DryRun,
   EventOf,
   EventPlace,
+  MapEntry,
+  MapKey,
   Receipt,
   StateEntry,
   Transaction,
@@ -88,6 +90,14 @@ export class Client<A extends Application = Untyped> {
   /** Returns an account after verifying its proof. `id` may be a 0x address. */
   account(id: string, options?: CallOptions): Promise<Account> {
     return this.#call(options, async (signal) => this.#verifier.account(accountOf(id), signal));
+  }
+
+  /**
+   * Returns an entry of one of the application's maps, or its absence, after verifying its proof. While the map is
+   * being migrated, a key that is absent or has not moved yet causes an ApiError with `retryable` set.
+   */
+  mapEntry<V = unknown>(map: string, key: MapKey, options?: CallOptions): Promise<MapEntry<V>> {
+    return this.#call(options, (signal) => this.#verifier.mapEntry<V>(map, key, signal));
   }
 
   /**

@@ -47,7 +47,7 @@ function headerHash(h: FullHeader): string {
 /**
  * Verifies that a header belongs to the chain and is signed by the key that is valid at its height. Returns its hash.
  */
-async function verifyHeader(header: FullHeader, signature: string, signers: Signers): Promise<string> {
+export async function verifyHeader(header: FullHeader, signature: string, signers: Signers): Promise<string> {
   const hash = headerHash(header);
   check((header.height === 0 ? hash : header.genesis) === signers.trust.genesis, 'the block belongs to another chain');
   const signed =
@@ -70,8 +70,11 @@ export async function verifyBlock(block: Block, signers: Signers): Promise<void>
   check(block.height === 0 || block.signer === signers.at(block.height), 'the block names the wrong signer');
 }
 
-/** Walks a proof's tree nodes from the root to a key. Returns the key's value, or undefined if the key is absent. */
-function valueOf(root: string, key: Uint8Array, nodes: string[]): Uint8Array | undefined {
+/**
+ * Walks a proof's tree nodes from the root to a key. `value` is undefined if the key is absent. `shared` is the length
+ * in bytes of the longest prefix that the key shares with any key in the state.
+ */
+export function walk(root: string, key: Uint8Array, nodes: string[]): { value?: Uint8Array; shared: number } {
   let want = root;
   let rest = hex(key); // one digit for each nibble
   for (const [i, digits] of nodes.entries()) {
@@ -89,7 +92,9 @@ function valueOf(root: string, key: Uint8Array, nodes: string[]): Uint8Array | u
     const child = rest.length > nibbles && rest.startsWith(path) ? children[parseInt(rest[nibbles], 16)] : undefined;
     if (child === undefined) {
       check(i === nodes.length - 1, 'the proof has too many nodes');
-      return rest === path ? value : undefined;
+      let matched = 0;
+      while (matched < nibbles && path[matched] === rest[matched]) matched++;
+      return { value: rest === path ? value : undefined, shared: key.length - Math.ceil((rest.length - matched) / 2) };
     }
     want = child;
     rest = rest.slice(nibbles + 1);
@@ -100,7 +105,7 @@ function valueOf(root: string, key: Uint8Array, nodes: string[]): Uint8Array | u
 /** Verifies a proof and returns the entry for `key`. `signers` must already include the proof's key rotations. */
 export async function verifyProof(key: Uint8Array, proof: Proof, signers: Signers): Promise<StateEntry> {
   const block_hash = await verifyHeader(proof.header, proof.signature, signers);
-  return { value: valueOf(proof.header.state_root, key, proof.nodes), height: proof.header.height, block_hash };
+  return { value: walk(proof.header.state_root, key, proof.nodes).value, height: proof.header.height, block_hash };
 }
 
 export const accountKey = (id: string): Uint8Array => join(['a/', unhex(id, 32)]);

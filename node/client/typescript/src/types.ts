@@ -127,6 +127,22 @@ export interface StateEntry {
   block_hash: string;
 }
 
+/**
+ * One field of a map's key. Accounts and other byte arrays are hex strings, and a time is a Date or an RFC 3339 string.
+ * `{ hex }` stands for a string that is not UTF-8.
+ */
+export type MapKeyField = string | boolean | Int | Date | { hex: string };
+
+/** The key of a map entry. A struct key is an array of its fields, and the key of a single value is `[]`. */
+export type MapKey = MapKeyField | MapKeyField[];
+
+/** An entry of an application's map as of the block at `height`. `value` is undefined if the key is absent. */
+export interface MapEntry<V = unknown> {
+  value: V | undefined;
+  height: number;
+  block_hash: string;
+}
+
 /** The fields that a block's hash covers in addition to its transactions. */
 export interface Header {
   chain_id: string;

@@ -2,10 +2,12 @@
 // that the chain is known to have reached.
 import { Reader, hex, utf8, zeroHash } from './bytes.js';
 import { check, verifying } from './errors.js';
+import { stringify } from './json.js';
+import { verifyMapEntry } from './maps.js';
 import type { Nodes } from './nodes.js';
 import { accountKey, checkAccount, decodeAccount, verifyBlock, verifyProof } from './proofs.js';
 import { type Rotation, Signers } from './signers.js';
-import type { Account, Block, StateEntry, Trust } from './types.js';
+import type { Account, Block, MapEntry, MapKey, StateEntry, Trust } from './types.js';
 
 /** If the key list is older than this, it is refreshed before a block is verified. */
 const keysEveryMs = 60_000;
@@ -49,13 +51,25 @@ export class Verifier {
 
   async account(id: string, signal: AbortSignal): Promise<Account> {
     const matches = (shown: Account, entry: StateEntry) => checkAccount(shown, decodeAccount(id, entry));
-    return decodeAccount(id, await this.#prove(`/v1/accounts/${id}`, accountKey(id), matches, signal));
+    return decodeAccount(id, await this.#proveKey(`/v1/accounts/${id}`, accountKey(id), matches, signal));
   }
 
   state(key: Uint8Array, signal: AbortSignal): Promise<StateEntry> {
     const matches = (shown: { present: boolean; value: string }, { value }: StateEntry) =>
       check(shown.present ? value && shown.value === hex(value) : !value, 'the entry differs from its proof');
-    return this.#prove(`/v1/state/${hex(key)}`, key, matches, signal);
+    return this.#proveKey(`/v1/state/${hex(key)}`, key, matches, signal);
+  }
+
+  async mapEntry<V>(map: string, key: MapKey, signal: AbortSignal): Promise<MapEntry<V>> {
+    const text = stringify([key].flat());
+    return this.#prove(
+      `/v1/maps/${encodeURIComponent(map)}?proof=1&key=${encodeURIComponent(text)}`,
+      async (shown) => {
+        const signers = await this.#learn(shown.proof.schema.rotations ?? []);
+        return [await verifyMapEntry<V>(map, text, shown, signers), signers];
+      },
+      signal,
+    );
   }
 
   /** Returns the height and hash of the latest events, as of the block at height `at`, whose hash is `atHash`. */
@@ -67,28 +81,43 @@ export class Verifier {
     return { at, atHash, height: r.uint(8), hash: hex(r.take(32)) };
   }
 
-  /**
-   * Fetches a proof from each witness and returns the entry with the highest height. A proof shows that a state is
-   * authentic, but not that it is current. An honest node's state includes everything that was final before the
-   * request, and so does any later state, so one honest witness is enough.
-   */
-  async #prove(
+  #proveKey(
     path: string,
     key: Uint8Array,
     matches: (shown: any, entry: StateEntry) => void,
     signal: AbortSignal,
   ): Promise<StateEntry> {
+    return this.#prove(
+      `${path}?proof=1`,
+      async (shown) => {
+        const signers = await this.#learn(shown.proof.rotations ?? []);
+        const entry = await verifyProof(key, shown.proof, signers);
+        matches(shown, entry);
+        return [entry, signers];
+      },
+      signal,
+    );
+  }
+
+  /**
+   * Fetches a proof from each witness and returns the entry with the highest height. A proof shows that a state is
+   * authentic, but not that it is current. An honest node's state includes everything that was final before the
+   * request, and so does any later state, so one honest witness is enough.
+   */
+  async #prove<T extends { height: number }>(
+    path: string,
+    verify: (shown: any) => Promise<[entry: T, signers: Signers]>,
+    signal: AbortSignal,
+  ): Promise<T> {
     await this.trust(signal);
     for (;;) {
       const proven = await this.#nodes.agree(
         {
           ask: async (node, signal) => {
             const known = this.#height;
-            const shown = await this.#nodes.getJSON(`${node}${path}?proof=1`, signal);
+            const shown = await this.#nodes.getJSON(`${node}${path}`, signal);
             return verifying(node, async () => {
-              const signers = await this.#learn(shown.proof.rotations ?? []);
-              const entry = await verifyProof(key, shown.proof, signers);
-              matches(shown, entry);
+              const [entry, signers] = await verify(shown);
               check(
                 entry.height >= known,
                 `it returned the state of block ${entry.height}, but the chain has reached block ${known}`,
