@@ -40,9 +40,23 @@ function observe() {
   window.seen = { violations: [], shift: 0, shifted: [], userInput: [] };
   const now = { sum: 0, first: -Infinity, last: -Infinity, sources: [] };
   document.addEventListener('securitypolicyviolation', (e) => window.seen.violations.push(`${e.violatedDirective} ${e.blockedURI}`));
+  // Long advice moves the rest of the page on purpose, so ignore the frames in which its height changes.
+  const adviceHeights = () => ['verdict', 'members'].map((id) => document.getElementById(id)?.offsetHeight).join();
+  const adviceResizes = [];
+  addEventListener('DOMContentLoaded', () => {
+    let heights = adviceHeights();
+    const advice = new ResizeObserver(() => {
+      if (heights !== adviceHeights()) adviceResizes.push(performance.now());
+      heights = adviceHeights();
+    });
+    for (const node of document.querySelectorAll('#verdict, #members')) advice.observe(node);
+  });
+  let lastShift = 0;
   new PerformanceObserver((list) => {
     for (const entry of list.getEntries()) {
-      if (entry.hadRecentInput || window.seen.userInput.some(([from, to]) => from <= entry.startTime && entry.startTime <= to)) continue;
+      const resized = adviceResizes.some((at) => lastShift < at && at <= entry.startTime);
+      lastShift = entry.startTime;
+      if (resized || entry.hadRecentInput || window.seen.userInput.some(([from, to]) => from <= entry.startTime && entry.startTime <= to)) continue;
       if (entry.startTime - now.last > 1000 || entry.startTime - now.first > 5000) Object.assign(now, { sum: 0, first: entry.startTime, sources: [] });
       now.last = entry.startTime;
       now.sum += entry.value;
@@ -370,6 +384,12 @@ async function main() {
       for (let i = 0; i < 20; i++) assert.equal(await page.evaluate(nextFrame), 'scaleX(0)');
       assert.deepEqual(await page.locator('.member .lag').allTextContents(), ['–', '–', '–']);
       await checkAccessibility(page, 'nobody leads');
+      for (const width of [360, 800, 1280]) {
+        await resize(page, width, 900);
+        const clipped = await page.locator('#verdict, .member .health').evaluateAll((nodes) =>
+          nodes.filter((n) => n.scrollHeight > n.clientHeight || n.scrollWidth > n.clientWidth).map((n) => n.textContent));
+        assert.deepEqual(clipped, [], `advice is clipped at ${width} px`);
+      }
       await shot(page, 'nobody');
       expected.push(/status of 503.*\/v1\/transactions\//);
       assert.match(await search(page, cluster.key.publicKey, 'Account'), /cannot currently check.*has no leader/s);

@@ -1,6 +1,6 @@
 // Package page contains the status page that every node serves at / on its API port. The page shows the leader and its
-// lease, each member's replication progress, the latest blocks and transactions, the leadership history, and a search
-// box. A second page, at /docs, renders the OpenAPI document.
+// lease, each member's replication progress, the latest blocks and transactions, the leadership history, the
+// application's maps, and a search box. A second page, at /docs, renders the OpenAPI document.
 //
 // The page consists of HTML, CSS and JavaScript modules, which are embedded unmodified. There is no framework and no
 // build step, and the browser loads nothing from other servers.
@@ -8,8 +8,9 @@
 // # Data
 //
 // The page uses only the API of the node that serves it: GET /v1/events?cluster=1 for live updates, GET /v1/leaders
-// and GET /v1/recent for the initial data, and /v1/blocks, /v1/transactions and /v1/accounts for searches. If the
-// connection is lost, the page says so, keeps reconnecting, and links to the other nodes' pages.
+// and GET /v1/recent for the initial data, /v1/maps for the data view, and /v1/blocks, /v1/transactions and
+// /v1/accounts for searches. If the connection is lost, the page says so, keeps reconnecting, and links to the other
+// nodes' pages.
 //
 // # Security
 //

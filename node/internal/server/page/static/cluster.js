@@ -100,7 +100,6 @@ function showMember(m, cluster) {
     : m.health !== 'ok' ? m.health
     : !m.ready ? (m.syncing ? `${number(Math.floor(done * 1000) / 10)} % of the blocks` : 'Not ready')
     : `Up for ${length(m.uptime_ms)}`);
-  c.health.title = c.health.textContent;
   c.health.classList.toggle('ill', known && (stale || m.health !== 'ok' || !m.ready));
   return c.node;
 }

@@ -2,6 +2,7 @@
 import * as bridges from './bridges.js';
 import * as chain from './chain.js';
 import { forgetLease, showCluster } from './cluster.js';
+import * as data from './data.js';
 import * as search from './search.js';
 import { Stream } from './stream.js';
 import * as timeline from './timeline.js';
@@ -12,10 +13,14 @@ const stream = new Stream({
   open() {
     chain.forgetBlocks();
     chain.refresh();
+    data.refresh();
     timeline.refresh();
   },
   lost: forgetLease,
-  block: chain.addBlock,
+  block(b) {
+    chain.addBlock(b);
+    data.refresh();
+  },
   tx_failed: chain.addRejected,
   leader: timeline.refresh,
   member() {}, // the next cluster event shows the change
@@ -32,5 +37,6 @@ const stream = new Stream({
 });
 
 search.setUp();
+data.setUp();
 bridges.watch();
 stream.connect();

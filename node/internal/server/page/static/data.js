@@ -1,0 +1,139 @@
+// Renders the data view, which pages through the application's maps and looks up keys. It reads the node's own state,
+// so that it also works without a leader.
+import { byId, el, getJSON, number, put, request } from './dom.js';
+
+const pageSize = 20;
+const previewChars = 500; // a longer value is shown in full only on request
+const refreshMs = 1000; // pause between reloads, however fast blocks arrive
+
+// What the visitor has selected. cursors contains the cursor of each page after the first, up to the current page.
+let view = { map: '', key: '', cursors: [] };
+let next = ''; // cursor of the following page
+let shown = ''; // identifies the rows in the table
+let loads = 0;
+let refreshing = false;
+let outdated = false;
+
+// parseKeepingEntries parses a response, but leaves each key and value as JSON text, because JSON.parse would round
+// 64-bit integers.
+function parseKeepingEntries(text) {
+  let quoted = '';
+  let copied = 0;
+  let depth = -1; // nesting within a key or value, or -1 outside
+  for (const { 0: token, index } of text.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*":?|[[\]{},]/g)) {
+    if (depth < 0) {
+      if (token !== '"key":' && token !== '"value":') continue;
+      quoted += text.slice(copied, index) + token;
+      copied = index + token.length;
+      depth = 0;
+    } else if (depth === 0 && (token === ',' || token === '}')) {
+      quoted += JSON.stringify(text.slice(copied, index));
+      copied = index;
+      depth = -1;
+    } else if (token === '{' || token === '[') depth++;
+    else if (token === '}' || token === ']') depth--;
+  }
+  return JSON.parse(quoted + text.slice(copied));
+}
+
+async function read({ map, key, cursors }) {
+  const query = new URLSearchParams(key ? { key } : { limit: pageSize });
+  if (cursors.length > 0) query.set('cursor', cursors.at(-1));
+  const response = await request(`/v1/maps/${encodeURIComponent(map)}?consistency=local&${query}`, 'application/json');
+  const result = parseKeepingEntries(await response.text());
+  if (!key) return { ...result, status: result.entries.length > 0 ? `Page ${cursors.length + 1}` : 'No entries.' };
+  const status = result.present ? 'Clear the key to list all entries.' : `No entry has the key ${result.key}.`;
+  return { entries: result.present ? [{ key: result.key, value: result.value }] : [], height: result.height, status };
+}
+
+// showMaps updates the list of maps, which an upgrade can change, and returns the selected map.
+function showMaps(maps) {
+  const select = byId('data-map');
+  if (maps.map((m) => m.name).join() !== [...select.options].map((o) => o.value).join()) {
+    select.replaceChildren(...maps.map((m) => el('option', {}, m.name)));
+  }
+  const map = maps.find((m) => m.name === view.map) ?? maps.find((m) => m.key.length > 0) ?? maps[0];
+  byId('data').hidden = byId('data-link').hidden = !map;
+  if (!map) return undefined;
+  if (map.name !== view.map) {
+    view = { map: map.name, key: '', cursors: [] };
+    byId('data-key').value = '';
+  }
+  if (select.value !== map.name) select.value = map.name;
+  const fields = map.key.map((f) => (f.name ? `${f.name}: ${f.type}` : f.type));
+  byId('data-key').placeholder = fields.length === 1 ? fields[0] : `[${fields.join(', ')}]`;
+  return map;
+}
+
+function row({ key, value }) {
+  const cell = el('td', {}, view.key ? value : value.slice(0, previewChars));
+  if (!view.key && value.length > previewChars) {
+    const button = el('button', { type: 'button' }, 'Show all');
+    button.addEventListener('click', () => put(cell, value));
+    cell.append('… ', button);
+  }
+  return el('tr', {}, el('td', {}, key), cell);
+}
+
+function show({ entries = [], next: cursor = '', height, status, failed = false }, map) {
+  const rows = JSON.stringify([view.key, entries]);
+  if (rows !== shown) byId('data-entries').replaceChildren(...entries.map(row)); // otherwise keep any selected text
+  shown = rows;
+  next = cursor;
+  byId('data-table').hidden = entries.length === 0;
+  // Unlike disabled, aria-disabled lets a button keep the keyboard focus.
+  byId('data-previous').setAttribute('aria-disabled', view.cursors.length === 0);
+  byId('data-next').setAttribute('aria-disabled', !next);
+  put(byId('data-height'), failed ? '' : `${map.migrating ? 'Migrating · ' : ''}As of block ${number(height)}`);
+  put(byId('data-status'), status).classList.toggle('ill', failed);
+}
+
+async function load() {
+  const mine = ++loads;
+  const first = shown === '';
+  try {
+    const { maps } = await getJSON('/v1/maps?consistency=local');
+    const map = mine === loads && showMaps(maps);
+    if (!map) return;
+    const result = await read(view);
+    if (mine !== loads) return; // a newer load has started
+    show(result, map);
+    if (first && location.hash === '#data') byId('data').scrollIntoView(); // the panel was hidden when the page opened
+  } catch (e) {
+    if (mine === loads) show({ status: e.status ? e.message : 'No response from the node.', failed: true });
+    if (e.status === 429 || e.status === 503) refresh();
+  }
+}
+
+// refresh reloads the current view soon, because the state has changed.
+export async function refresh() {
+  outdated = true;
+  if (refreshing) return;
+  refreshing = true;
+  while (outdated) {
+    outdated = false;
+    await load();
+    await new Promise((resolve) => setTimeout(resolve, refreshMs));
+  }
+  refreshing = false;
+}
+
+function navigate(change) {
+  view = { map: view.map, key: '', cursors: [], ...change };
+  next = '';
+  byId('data-key').value = view.key;
+  load();
+}
+
+export function setUp() {
+  const on = (id, type, handler) => byId(id).addEventListener(type, handler);
+  on('data-map', 'change', (event) => navigate({ map: event.target.value }));
+  on('data-form', 'submit', (event) => {
+    event.preventDefault();
+    navigate({ key: byId('data-key').value.trim() });
+  });
+  on('data-key', 'input', (event) => view.key && !event.target.value && navigate({}));
+  on('data-previous', 'click', () => view.cursors.length > 0 && navigate({ cursors: view.cursors.slice(0, -1) }));
+  on('data-next', 'click', () => next && navigate({ cursors: [...view.cursors, next] }));
+  refresh();
+}
