@@ -384,7 +384,7 @@ func TestBackupWithoutTheLeadersVolume(t *testing.T) {
 	s.stop()
 	s.startNode(2)
 	until(t, s.on(2, "backup --scheduled --interval 0s"), "no backup is due", "exit 0")
-	clitest.MustHave(t, s.good(s.verify()...), "the state of block 1, and the blocks from 1 on")
+	clitest.MustHave(t, s.good(s.verify()...), "the state of block 2, and the blocks from 1 on", "saved state of block 1")
 }
 
 // `config check` must not access the backup store, because any access to a hung NFS mount blocks. Mounting requires
