@@ -21,7 +21,7 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 	n := (*Node)(x)
 	f := n.facts()
 	problems := slices.Concat(n.examiner.Examine(f, now), n.health.Problems(), n.clocks.Problems(),
-		n.backups.Problems(now))
+		n.backups.Problems(now), n.engine.UpgradeProblems())
 	// A volume that is mounted late hides the empty directory in which the node has started. That directory contains
 	// no chain, so do not warn against the restart that fixes the problem.
 	if f.Cluster.ConfigVersion == 0 && f.Tip == 0 {

@@ -5,13 +5,41 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
 // UpgradeStatus implements server.AdminBackend.
 func (n *Node) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
-	return n.upgrades.SharedStatus(ctx)
+	status, err := n.upgrades.SharedStatus(ctx)
+	if problem, failed := n.migrationProblem(); failed && status.Proposal != nil {
+		p := *status.Proposal // other callers share the original
+		p.Problem = problem.Text
+		if p.Phase == api.PhaseSwitching {
+			p.Phase = api.PhaseWaiting
+		}
+		status.Proposal = &p
+	}
+	return status, err
+}
+
+// migrationProblem returns the migration failure that the leader reports, if any.
+func (n *Node) migrationProblem() (api.Problem, bool) {
+	if leader := n.view.Load().Leader; leader != n.cfg.ID {
+		return health.Find(n.peerStatus.Report(leader).Problems, api.ReasonMigration, api.ReasonUpgrade)
+	}
+	return health.Find(n.engine.UpgradeProblems(), api.ReasonMigration, api.ReasonUpgrade)
+}
+
+// checkStalledUpgrade returns an error if a failed migration has stalled the chain, so that a proposal or a
+// cancellation would only time out.
+func (n *Node) checkStalledUpgrade() error {
+	if p, _ := n.migrationProblem(); p.Reason == api.ReasonMigration && n.finals.State().SwitchFrom() != "" {
+		return api.Rejected(fmt.Sprintf("the upgrade can no longer be canceled or replaced, and %s. %s", p.Text,
+			p.Next))
+	}
+	return nil
 }
 
 // SetUpgradeTo changes Config.UpgradeTo, the version that this node proposes automatically while it is the leader.
@@ -24,6 +52,9 @@ func (n *Node) SetUpgradeTo(version string) { n.wanted.Set(version) }
 func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) error {
 	if err := chain.CheckVersion(version); err != nil {
 		return api.Malformed(err.Error())
+	}
+	if err := n.checkStalledUpgrade(); err != nil {
+		return err
 	}
 	if why := n.finals.State().VersionProblem(version); why != "" {
 		return api.Rejected(why)
@@ -59,6 +90,9 @@ func (n *Node) RehearseUpgrade(ctx context.Context, req api.RehearsalRequest) (a
 
 // CancelUpgrade withdraws the pending upgrade proposal, and returns once the cancellation is final.
 func (n *Node) CancelUpgrade(ctx context.Context) error {
+	if err := n.checkStalledUpgrade(); err != nil {
+		return err
+	}
 	if p := n.finals.State().Proposal(); p != nil && p.Version == n.wanted.Get() {
 		return api.Rejected(fmt.Sprintf(
 			"upgrade.to is set to version %s, so the leader would propose it again: change the setting on all nodes, "+

@@ -30,6 +30,8 @@ const (
 	ReasonOtherChain     Reason = "other_chain"
 	ReasonOtherCluster   Reason = "other_cluster"
 	ReasonCodeMissing    Reason = "code_missing"
+	ReasonMigration      Reason = "migration"
+	ReasonUpgrade        Reason = "upgrade"
 	ReasonProcessorKey   Reason = "processor_key"
 	ReasonDiskFull       Reason = "disk_full"
 	ReasonDiskLow        Reason = "disk_low"

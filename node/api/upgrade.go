@@ -42,6 +42,9 @@ type UpgradeProposal struct {
 	// learners that run a different build.
 	Ready   []string   `json:"ready"`
 	Missing []NotReady `json:"missing"`
+	// Problem is the leader's latest error from the migration, if it has failed. In the phase "activating", the chain
+	// is stalled. In any other phase, the current version keeps running and the leader retries.
+	Problem string `json:"problem,omitempty"`
 }
 
 // UpgradePhase is the current stage of a pending upgrade.
@@ -50,7 +53,7 @@ type UpgradePhase string
 // The phases of an upgrade.
 const (
 	PhaseConfirming UpgradePhase = "confirming" // waiting for listeners or approvers to confirm
-	PhaseWaiting    UpgradePhase = "waiting"    // some voters are not ready
+	PhaseWaiting    UpgradePhase = "waiting"    // some voters are not ready, or the final trial has failed
 	PhaseSwitching  UpgradePhase = "switching"  // the leader is producing the old version's last block
 	PhaseActivating UpgradePhase = "activating" // the leader is producing the new version's first block
 )

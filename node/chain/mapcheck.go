@@ -191,17 +191,6 @@ func (c *appCode) checkMoves(ctx context.Context, s *State, size int) error {
 	})
 }
 
-// CheckListed returns an error matching [ErrMapChanged] if s contains entries of a map that the given version does not
-// list in [Uses]. It does not call the App, and returns nil if this binary lacks the version. The leader repeats this
-// check on the exact state that it upgrades, because the map may still have been empty during the trial migration.
-func (e *Executor) CheckListed(s *State, version string) error {
-	code := e.codeFor(version)
-	if code == nil {
-		return nil
-	}
-	return code.checkListed(s.View(code.app.Name()))
-}
-
 // checkScheduled checks that c can decode a sample of the pending scheduled messages. It ignores messages that the
 // running version cannot decode either, so that they do not block upgrades. running may be nil.
 func (c *appCode) checkScheduled(ctx context.Context, s *State, running *appCode, size int) error {

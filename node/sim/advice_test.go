@@ -477,6 +477,8 @@ func TestEveryAdviceIsFollowed(t *testing.T) {
 		api.ReasonLargePackets, api.ReasonOtherCluster, api.ReasonDamaged, api.ReasonHandler, api.ReasonScheduled,
 		api.ReasonCrashed, api.ReasonKilled, api.ReasonQuery, api.ReasonIndex, api.ReasonWebhook, api.ReasonCertificate,
 		api.ReasonBackup,
+		// The upgrade tests in node/apptest follow this advice.
+		api.ReasonMigration, api.ReasonUpgrade,
 		// For these reasons, the advice is only to look somewhere, to wait, or to do what the service manager does
 		// anyway.
 		api.ReasonFrozen, api.ReasonNoLeader, api.ReasonBehind, api.ReasonIndexBehind, api.ReasonBridge,

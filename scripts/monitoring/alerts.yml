@@ -64,7 +64,7 @@ groups:
 
       # A node needs an operator's attention.
       - alert: BatonNodeFault
-        expr: baton_health{reason=~"crashed|frozen|removed|replaced|no_majority|recovering|cut_off|large_packets|stuck|peer_link|other_chain|other_cluster|code_missing|processor_key|disk_full|disk_failing|damaged|index"} == 1
+        expr: baton_health{reason=~"crashed|frozen|removed|replaced|no_majority|recovering|cut_off|large_packets|stuck|peer_link|other_chain|other_cluster|migration|code_missing|processor_key|disk_full|disk_failing|damaged|index"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -72,7 +72,7 @@ groups:
           description: "Run `baton status` on that machine for details and the next step."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#{{ $labels.reason }}"
       - alert: BatonNodeProblem
-        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|udp_lost|disk_low|clock|application|backup|certificate|index_behind|webhook|bridge|other_program|query|scheduled|replica"} == 1
+        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|udp_lost|disk_low|clock|application|backup|certificate|index_behind|webhook|bridge|other_program|query|upgrade|scheduled|replica"} == 1
         # A node reports failed fetches ("application") for only 10 minutes, so the wait must be shorter than that.
         for: 5m
         labels: {severity: warning}

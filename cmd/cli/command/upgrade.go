@@ -203,7 +203,14 @@ func describeUpgrade(u *api.Upgrade, idle string) string {
 	if p.Force {
 		forced = ", forced"
 	}
-	line("upgrade to %s is pending (proposed in block %d%s): %s", p.Version, p.ProposedAt, forced, p.Phase)
+	if p.Phase == api.PhaseActivating {
+		line("upgrade to %s is pending (too late to cancel): %s", p.Version, p.Phase)
+	} else {
+		line("upgrade to %s is pending (proposed in block %d%s): %s", p.Version, p.ProposedAt, forced, p.Phase)
+	}
+	if p.Problem != "" {
+		line("  %s", p.Problem)
+	}
 	if p.Phase == api.PhaseConfirming {
 		line("  confirmed by %d of %d listeners and %d of %d approvers: either group is sufficient",
 			p.Listeners.Have, p.Listeners.Need, p.Approvers.Have, p.Approvers.Need)

@@ -92,6 +92,14 @@ var kinds = []kind{
 		guide:  "RECOVERY.md#precedence-of-the-root-key",
 	},
 	{
+		reason: api.ReasonMigration, alarm: true,
+		cause: "The chain has switched to a new version, whose migration fails or hangs. No transaction can " +
+			"commit, and it is too late to cancel the upgrade.",
+		advice: "Fix the migration without changing the version name, install that binary on every node, and " +
+			"restart the nodes.",
+		guide: "UPGRADES.md#when-a-migration-fails",
+	},
+	{
 		reason: api.ReasonCodeMissing, alarm: true,
 		cause: "The binary does not contain the application version that the chain runs, so the node stays at the " +
 			"last block of the previous version (`baton_code_missing`).",
@@ -234,6 +242,13 @@ var kinds = []kind{
 		advice: "Read the application's error in `baton status` or in that node's log. Fix what the application " +
 			"needs, such as a setting in the app section of the config. If that node is the leader, run `baton " +
 			"leader transfer` so that another node leads while you fix it.",
+	},
+	{
+		reason: api.ReasonUpgrade,
+		cause: "The proposed version's migration failed its final trial on the leader. The current version keeps " +
+			"running.",
+		advice: "Wait for the leader to retry, or run `baton upgrade cancel` and fix the migration.",
+		guide:  "UPGRADES.md#when-a-migration-fails",
 	},
 	{
 		reason: api.ReasonScheduled,

@@ -224,8 +224,8 @@ func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem,
 // withCause takes p, which reports a stall or a missing leader, and replaces its advice with the advice for the
 // underlying cause, if one of the other problems explains it.
 func withCause(c *api.Cluster, p api.Problem, problems []api.Problem) api.Problem {
-	cause, found := Find(problems, api.ReasonLargePackets, api.ReasonOtherChain, api.ReasonCodeMissing,
-		api.ReasonProcessorKey, api.ReasonDiskFailing, api.ReasonPeerLink)
+	cause, found := Find(problems, api.ReasonLargePackets, api.ReasonOtherChain, api.ReasonMigration,
+		api.ReasonCodeMissing, api.ReasonProcessorKey, api.ReasonDiskFailing, api.ReasonPeerLink)
 	if found {
 		p.Next = cause.Next
 		return p

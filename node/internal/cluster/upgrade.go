@@ -95,9 +95,7 @@ func (u *Upgrades) switchIfReady(ctx context.Context, st *chain.State, p *chain.
 	if ctx.Err() == nil && (u.about != p.Height || time.Since(u.logged) >= notReadyLogEvery) {
 		u.about, u.logged = p.Height, time.Now()
 		u.cfg.Logger.Warn().Str("version", p.Version).Str("missing", describeMissing(missing)).
-			Msg(
-				"upgrade is waiting for nodes that are not ready; install a binary that contains the " +
-					"proposed version on them")
+			Msg("upgrade is waiting for nodes that lack the proposed version or fail its trial migration")
 	}
 }
 

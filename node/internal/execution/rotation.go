@@ -38,7 +38,7 @@ func (e *Engine) buildRotation(t target, parent *chain.State, nowMs int64) (done
 	var next *chain.State
 	var results []chain.TxResult
 	if err == nil {
-		b, next, results, err = e.buildAlone(t, parent, tx, nowMs)
+		b, next, results, err = e.buildAlone(t, parent, tx, chain.BuildSpec{NowMs: nowMs})
 	}
 	if err != nil {
 		return true, e.ownBlockError(t, parent, chain.RotateProcessor, err)

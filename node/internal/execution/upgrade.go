@@ -2,7 +2,7 @@ package execution
 
 import (
 	"context"
-	"crypto/sha256"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"strings"
@@ -12,23 +12,14 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/consensus/replication"
-	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
 
-const (
-	// switchPoll is how often, during an upgrade, the leader checks whether the old version's last block is final.
-	switchPoll = time.Millisecond
-	// migrateRetry is the delay before a failed migration is retried.
-	migrateRetry = 5 * time.Second
-	// trialTimeout is the time limit for a trial migration. After the timeout, TryMigrate waits up to trialEnd longer
-	// for the migration to notice the cancellation, which happens on its next state access.
-	trialTimeout = 2 * time.Second
-	trialEnd     = time.Second
-)
+// switchPoll is how often, during an upgrade, the leader checks whether the old version's last block is final.
+const switchPoll = time.Millisecond
 
 // Initiate asks this leader to start the upgrade to the proposed version in its next block. The caller must have
 // checked that enough voters have that version (PROTOCOL U7). Initiate has no effect if the proposal changes or this
-// node loses leadership first.
+// node loses leadership first, if the final trial fails, or during the backoff after such a failure (U14).
 func (e *Engine) Initiate(p *chain.Proposal) {
 	e.initiate.Store(p)
 	e.signal()
@@ -99,7 +90,7 @@ func (e *Engine) CodeAfter(h block.Hash) replication.NextCode {
 // buildUpgrade builds the two blocks that perform an upgrade: the last block of the old version and the first block of
 // the new version. Each contains a single transaction from the leader. It also builds key rotation blocks, except
 // between those two. done means that no other block may be built now.
-func (e *Engine) buildUpgrade(t target, nowMs int64) (delay time.Duration, done bool, err error) {
+func (e *Engine) buildUpgrade(ctx context.Context, t target, nowMs int64) (delay time.Duration, done bool, err error) {
 	parent := e.states.get(t.tip.Hash)
 	if parent == nil {
 		return 0, false, nil
@@ -113,65 +104,140 @@ func (e *Engine) buildUpgrade(t target, nowMs int64) (delay time.Duration, done 
 		e.clearTarget(t)
 		return 0, true, nil
 	}
-	m := chain.UpgradeMessage{Type: chain.ActivateUpgrade, Version: parent.ChainVersion()}
+	key := e.cfg.Keys.Key(parent.Signers().Newest().PublicKey)
 	if parent.SwitchFrom() == "" {
 		if done, err := e.buildRotation(t, parent, nowMs); done {
 			return 0, true, err
 		}
-		// Build nothing without the current processor key, because it is possible that no member has it. A committed
-		// block would then stay unsigned forever, and no later block could become final, not even a rotation by the
-		// root keys (PROTOCOL K4).
-		if e.cfg.Keys.Key(parent.Signers().Newest().PublicKey) == nil {
-			return keyRetry, true, nil
-		}
-		wanted, open := e.initiate.Load(), parent.Proposal()
-		if wanted == nil || open == nil || open.Version != wanted.Version || open.Height != wanted.Height {
-			return 0, false, nil
-		}
-		e.initiate.CompareAndSwap(wanted, nil)
-		if err := e.cfg.Executor.CheckListed(parent, open.Version); err != nil {
-			e.cfg.Logger.Warn().Err(err).Msg("cannot upgrade to the proposed version")
-			return 0, false, nil // the next trial migration reports the error
-		}
-		m = chain.UpgradeMessage{Type: chain.InitiateUpgrade, Version: open.Version}
 	} else if e.final.Height() < parent.Height() || !e.cfg.View.Load().MayActivate {
 		// Do not build on the old version's last block until it is committed (PROTOCOL U5) and enough voters have the
 		// new version (U9).
 		return switchPoll, true, nil
-	} else if wait := time.Until(e.migrateAt); wait > 0 {
-		return wait, true, nil // client transactions also wake the engine, so enforce the retry delay here
 	}
-	return e.buildOwn(t, parent, m, nowMs)
+	// Build nothing without the current processor key, because it is possible that no member has it. A committed block
+	// would then stay unsigned forever, and no later block could become final, not even a rotation by the root keys
+	// (PROTOCOL K4).
+	if key == nil {
+		return keyRetry, true, nil // cluster.KeyRotation fetches the key in the background
+	}
+	if parent.SwitchFrom() != "" {
+		delay, err = e.buildActivation(ctx, t, parent, key)
+		return delay, true, err
+	}
+	wanted, open := e.initiate.Load(), parent.Proposal()
+	if wanted == nil || open == nil || open.Version != wanted.Version || open.Height != wanted.Height {
+		return 0, false, nil
+	}
+	e.initiate.CompareAndSwap(wanted, nil)
+	if e.migrationBackoff(parent) > 0 {
+		return 0, false, nil
+	}
+	err = e.buildInitiation(ctx, t, parent, key, nowMs)
+	e.signal() // a failed trial may have taken seconds, so start the next block with a fresh target and timestamp
+	return 0, true, err
 }
 
 // keyRetry is how long the leader waits before retrying when it lacks the current processor key.
 const keyRetry = 50 * time.Millisecond
 
-// buildOwn builds and proposes a block that contains only the upgrade message m, signed by this leader.
-func (e *Engine) buildOwn(
-	t target, parent *chain.State, m chain.UpgradeMessage, nowMs int64,
-) (delay time.Duration, done bool, err error) {
-	key := e.cfg.Keys.Key(parent.Signers().Newest().PublicKey)
-	if key == nil {
-		return keyRetry, true, nil // cluster.KeyRotation fetches the key in the background
-	}
+// buildInitiation builds the last block of the old version. That block makes the upgrade irrevocable, so it is proposed
+// only if the migration succeeds on its resulting state (PROTOCOL U14).
+func (e *Engine) buildInitiation(
+	ctx context.Context, t target, parent *chain.State, key ed25519.PrivateKey, nowMs int64,
+) error {
+	m := chain.UpgradeMessage{Type: chain.InitiateUpgrade, Version: parent.Proposal().Version}
 	generation := e.states.currentGeneration()
+	r := e.buildOwn(t, parent, key, m, chain.BuildSpec{NowMs: nowMs})
+	if r.err != nil {
+		return e.ownBlockError(t, parent, m.Type, r.err)
+	}
+	if r.block == nil {
+		e.cfg.Logger.Warn().Err(r.results[0].Err).Str("version", m.Version).
+			Msg("cannot upgrade to the proposed version")
+		return nil
+	}
+	began := time.Now()
+	if err := e.runFinalTrial(ctx, r.next); err != nil {
+		backoff := e.recordMigrationFailure(parent, err, time.Since(began))
+		e.cfg.Logger.Warn().Err(err).Str("version", m.Version).Stringer("retry_after", backoff).
+			Msg("cannot upgrade to the proposed version; the current version keeps running")
+	} else {
+		e.proposeOwn(t, m, r, generation)
+	}
+	return nil
+}
+
+// buildActivation builds and proposes the first block of the new version. If the migration fails, it returns the delay
+// before the next attempt. The migration has no time limit, because the chain cannot continue without it.
+func (e *Engine) buildActivation(
+	ctx context.Context, t target, parent *chain.State, key ed25519.PrivateKey,
+) (time.Duration, error) {
+	if delay := e.migrationBackoff(parent); delay > 0 {
+		return delay, nil // client transactions also wake the engine, so enforce the delay here
+	}
+	m := chain.UpgradeMessage{Type: chain.ActivateUpgrade, Version: parent.ChainVersion()}
+	generation := e.states.currentGeneration()
+	watch := &chain.Watch{Context: ctx, Executing: func(*chain.Work) {}}
+	done := make(chan built, 1)
+	go func() {
+		defer Supervise(e.cfg.Supervisor, trialHash(m.Version), "the migration to "+m.Version, rankNew)()
+		// Repeat the parent's timestamp, so that every leader gets the result of the final trial (PROTOCOL U14).
+		done <- e.buildOwn(t, parent, key, m, chain.BuildSpec{NowMs: parent.TimeMs(), Watch: watch})
+	}()
+	switch r, ok := e.awaitActivation(parent, watch, done); {
+	case !ok:
+	case r.err != nil:
+		return 0, e.ownBlockError(t, parent, m.Type, r.err)
+	case r.block == nil:
+		fault := r.results[0].Err
+		e.cfg.Logger.Error().Err(fault).Str("version", m.Version).Bytes("stack", fault.Stack).
+			Msg("failed to build the first block of the new version; the chain is stalled until you install a fixed " +
+				"binary with the same version")
+		return e.recordMigrationFailure(parent, errors.New(fault.Message), 0), nil
+	default:
+		e.proposeOwn(t, m, r, generation)
+	}
+	return 0, nil
+}
+
+// awaitActivation waits for the block that follows parent, and reports a migration that appears to be hung. It returns
+// false if the node is stopping, which must remain possible so that the operator can install a fixed binary.
+func (e *Engine) awaitActivation(parent *chain.State, watch *chain.Watch, done <-chan built) (built, bool) {
+	const hungAfter = trialTimeout + trialEnd
+	hung := time.After(hungAfter)
+	for {
+		select {
+		case r := <-done:
+			return r, watch.Context.Err() == nil
+		case <-hung:
+			e.recordMigrationFailure(parent, fmt.Errorf("the migration has been running for over %v", hungAfter), 0)
+			e.cfg.Logger.Error().Str("stack", handlerStacks()).Msg("the migration appears to be hung")
+		case <-time.After(watchEvery):
+			// Returning is safe although the store is about to close: the migration is aborted before its next read.
+			if watch.Context.Err() != nil && watch.InApp.Load() {
+				return built{}, false
+			}
+		}
+	}
+}
+
+// buildOwn builds a block that contains only the upgrade message m, signed with key.
+func (e *Engine) buildOwn(
+	t target, parent *chain.State, key ed25519.PrivateKey, m chain.UpgradeMessage, spec chain.BuildSpec,
+) (r built) {
 	tx, err := e.cfg.Executor.SignUpgrade(parent, key, m)
 	if err != nil {
-		return 0, true, e.ownBlockError(t, parent, m.Type, err)
+		return built{err: err}
 	}
-	b, next, results, err := e.buildAlone(t, parent, tx, nowMs)
-	if err != nil {
-		return 0, true, e.ownBlockError(t, parent, m.Type, err)
-	}
-	return e.proposeOwn(t, m, b, next, results[0], generation)
+	r.block, r.next, r.results, r.err = e.buildAlone(t, parent, tx, spec)
+	return r
 }
 
 // buildAlone builds a block that contains only tx, a transaction created by this leader.
 func (e *Engine) buildAlone(
-	t target, parent *chain.State, tx *chain.Tx, nowMs int64,
+	t target, parent *chain.State, tx *chain.Tx, spec chain.BuildSpec,
 ) (*block.Block, *chain.State, []chain.TxResult, error) {
-	spec := chain.BuildSpec{Proposer: e.cfg.ID, Term: uint64(t.term), NowMs: nowMs}
+	spec.Proposer, spec.Term = e.cfg.ID, uint64(t.term)
 	return e.cfg.Executor.Build(parent, spec, []*chain.Tx{tx})
 }
 
@@ -185,109 +251,9 @@ func (e *Engine) ownBlockError(t target, parent *chain.State, message string, er
 	return fmt.Errorf("build %s on %v: %w", message, t.tip, err)
 }
 
-func (e *Engine) proposeOwn(
-	t target, m chain.UpgradeMessage, b *block.Block, next *chain.State, result chain.TxResult, generation uint64,
-) (delay time.Duration, done bool, err error) {
-	log := e.cfg.Logger.With().Str("version", m.Version).Uint64("height", uint64(t.tip.Height+1)).Logger()
-	switch {
-	case b == nil && m.Type == chain.ActivateUpgrade:
-		log.Error().Err(result.Err).Bytes("stack", result.Err.Stack).
-			Msg(
-				"failed to build the first block of the new version; the chain is stalled until you install a fixed " +
-					"binary with the same version")
-		e.migrateAt = time.Now().Add(migrateRetry)
-		return migrateRetry, true, nil
-	case b == nil:
-		log.Warn().Err(result.Err).Msg("cannot upgrade to the proposed version")
-		return 0, false, nil
-	}
-	log.Info().Str("message", m.Type).Msg("upgrading application version")
-	e.propose(proposal{on: t, block: b}, next, generation)
-	return 0, true, nil
-}
-
-// TryMigrate runs a trial of the migration to version, on the state after the recent block on. It first waits until
-// that block is final locally or ctx is canceled. An observing node does not have that state, and uses its latest
-// state instead. An error explains why this node is not ready for the version.
-//
-// A migration that hangs blocks further trials, but not node shutdown. A migration that crashes the process, for
-// example through infinite recursion, is not retried after the restart, because all nodes would otherwise end up in a
-// crash loop.
-func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error) {
-	if !e.cfg.Executor.HasCode(version) {
-		return peerapi.Trial{}, fmt.Errorf("the binary contains only %s",
-			strings.Join(e.cfg.Executor.CodeVersions(), ", "))
-	}
-	id := trialHash(version)
-	if e.poison.find(id) != "" {
-		return peerapi.Trial{}, errors.New(
-			"the node crashed in an earlier trial migration: install a fixed binary, or restart the service " +
-				"to try again")
-	}
-	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
-	defer cancel()
-	select {
-	case e.trial <- struct{}{}:
-	case <-ctx.Done():
-		return peerapi.Trial{}, errors.New("an earlier trial migration is still running")
-	}
-	type result struct {
-		trial peerapi.Trial
-		err   error
-	}
-	done := make(chan result, 1)
-	go func() {
-		defer func() { <-e.trial }()
-		defer Supervise(e.cfg.Supervisor, id, "the trial migration to "+version, rankNew)()
-		trial, err := e.tryMigrate(ctx, on, version)
-		done <- result{trial, err}
-	}()
-	select {
-	case r := <-done:
-		return r.trial, r.err
-	case <-ctx.Done():
-	}
-	select {
-	case r := <-done:
-		return r.trial, r.err
-	case <-time.After(trialEnd):
-		return peerapi.Trial{}, errors.New("the trial migration timed out and appears to be hung")
-	}
-}
-
-// trialHash returns the id that identifies the trial migration to version in Supervisor.Poison.
-func trialHash(version string) block.Hash { return sha256.Sum256([]byte("baton/trial/" + version)) }
-
-func (e *Engine) tryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error) {
-	if own := e.final.State(); e.cfg.Executor.Observes(own) {
-		if on = (replication.Ref{Height: own.Height(), Hash: own.BlockHash()}); on.Height == 0 {
-			return peerapi.Trial{}, nil // this observing node has not fetched a state yet
-		}
-	}
-	if _, err := e.final.Wait(ctx, on.Height); err != nil {
-		return peerapi.Trial{}, fmt.Errorf("the node is at block %d and has not reached block %d yet",
-			e.final.Height(), on.Height)
-	}
-	st := e.states.get(on.Hash)
-	if st == nil {
-		return peerapi.Trial{}, fmt.Errorf("the state after block %v is no longer in memory", on)
-	}
-	root, err := e.cfg.Executor.TryMigrate(ctx, st, version)
-	if err != nil {
-		return peerapi.Trial{}, fmt.Errorf("trial migration: %w", err)
-	}
-	again, err := e.cfg.Executor.TryMigrate(ctx, st, version)
-	if err != nil {
-		return peerapi.Trial{}, fmt.Errorf("second trial migration: %w", err)
-	}
-	if again != root {
-		// Remember the failure. Otherwise, repeated trials would eventually agree on all nodes by chance.
-		e.unstable = version
-	}
-	if e.unstable == version {
-		return peerapi.Trial{}, errors.New(
-			"the migration is not deterministic (two runs on the same state gave different results): install a " +
-				"fixed binary")
-	}
-	return peerapi.Trial{On: on, Root: root}, nil
+func (e *Engine) proposeOwn(t target, m chain.UpgradeMessage, r built, generation uint64) {
+	e.migrationFailure.Store(nil)
+	e.cfg.Logger.Info().Str("version", m.Version).Uint64("height", uint64(t.tip.Height+1)).Str("message", m.Type).
+		Msg("upgrading application version")
+	e.propose(proposal{on: t, block: r.block}, r.next, generation)
 }

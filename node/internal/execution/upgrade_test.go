@@ -68,29 +68,36 @@ func upgradeFixture(t *testing.T) (w *chainFixture, proposed *chain.State, migra
 // TestFailedMigrationWaits verifies that a failed migration is retried only after a delay, however often clients wake
 // the engine.
 func TestFailedMigrationWaits(t *testing.T) {
-	w, st, migrations := upgradeFixture(t)
-	st = w.upgradeBlock(st, chain.InitiateUpgrade)
-	r := newRecorder()
-	e := w.engine(r, st, st)
-	e.BuildOn(replication.Ref{Height: st.Height(), Hash: st.BlockHash()}, 1)
-	if _, err := e.runPending(t.Context()); err != nil || *migrations != 0 {
-		t.Errorf("%d attempts before enough voters have the code: %v", *migrations, err)
-	}
-	r.view.Store(&replication.View{MayActivate: true})
-	for range 3 {
-		if delay, err := e.runPending(t.Context()); err != nil || delay <= 0 || delay > migrateRetry {
-			t.Fatal(delay, err)
+	synctest.Test(t, func(t *testing.T) {
+		w, st, migrations := upgradeFixture(t)
+		st = w.upgradeBlock(st, chain.InitiateUpgrade)
+		r := newRecorder()
+		e := w.engine(r, st, st)
+		e.BuildOn(replication.Ref{Height: st.Height(), Hash: st.BlockHash()}, 1)
+		if _, err := e.runPending(t.Context()); err != nil || *migrations != 0 {
+			t.Errorf("%d attempts before enough voters have the code: %v", *migrations, err)
 		}
-	}
-	if *migrations != 1 {
-		t.Errorf("%d attempts at once", *migrations)
-	}
+		r.view.Store(&replication.View{MayActivate: true})
+		for range 3 {
+			if delay, err := e.runPending(t.Context()); err != nil || delay <= 0 || delay > minMigrationBackoff {
+				t.Fatal(delay, err)
+			}
+		}
+		if *migrations != 1 {
+			t.Errorf("%d attempts at once", *migrations)
+		}
+	})
 }
 
 // TestInitiateEndsWithLeadership verifies that a leader does not switch versions merely because the voters were ready
 // in an earlier term.
 func TestInitiateEndsWithLeadership(t *testing.T) {
 	w, st, _ := upgradeFixture(t)
+	var err error
+	w.ex, err = chain.New(w.genesis, migratingLedger(func(*chain.Context) error { return nil }), chain.Ledger{})
+	if err != nil {
+		t.Fatal(err)
+	}
 	r, proposed := newRecorder(), 0
 	r.propose = func(*block.Block, func(error)) { proposed++ }
 	e := w.engine(r, st, st)

@@ -51,12 +51,15 @@ func upgradeWaitsFor(p *api.UpgradeProposal) string {
 		return fmt.Sprintf("it is confirmed by %d of %d listeners and %d of %d approvers", p.Listeners.Have,
 			p.Listeners.Need, p.Approvers.Have, p.Approvers.Need)
 	}
-	if len(p.Missing) == 0 {
-		return "all nodes are ready"
+	var parts []string
+	if p.Problem != "" {
+		parts = append(parts, p.Problem)
 	}
-	parts := make([]string, len(p.Missing))
-	for i, m := range p.Missing {
-		parts[i] = fmt.Sprintf("%s is not ready: %s", m.ID, m.Why)
+	for _, m := range p.Missing {
+		parts = append(parts, fmt.Sprintf("%s is not ready: %s", m.ID, m.Why))
+	}
+	if len(parts) == 0 {
+		return "all nodes are ready"
 	}
 	return strings.Join(parts, "; ")
 }
