@@ -117,15 +117,21 @@ type Rehearsal struct {
 	From         block.Height `json:"from"`
 	To           block.Height `json:"to"`
 	Transactions int          `json:"transactions"`
+	// Skipped explains why older blocks were not re-executed, if the upgrade was not possible on their state. For
+	// example, a repair fails on a state from before the damage.
+	Skipped string `json:"skipped,omitempty"`
 	// RejectedCount is the number of transactions that the rehearsed version rejects. Rejected lists the first few of
 	// them.
 	RejectedCount int                  `json:"rejected_count"`
 	Rejected      []RehearsalRejection `json:"rejected"`
-	// Different is the number of state entries that differ between the two versions. Prefixes breaks this number down
-	// by key prefix, and Differences lists the first few entries.
+	// Different is the number of state entries that differ between the two versions, including those that a conversion
+	// changes. Prefixes breaks this number down by map or category. Differences lists a few of the entries that differ
+	// for another reason than their conversion.
 	Different   int                   `json:"different"`
 	Prefixes    map[string]int        `json:"prefixes"`
 	Differences []RehearsalDifference `json:"differences"`
+	// Conversions describes what each MovedMap does to the entries of the latest state.
+	Conversions []Conversion `json:"conversions,omitempty"`
 	// PresentMicros and NewMicros are the execution times of the current version and the rehearsed version.
 	PresentMicros int64 `json:"present_us"`
 	NewMicros     int64 `json:"new_us"`
@@ -153,6 +159,9 @@ type MigrationEstimate struct {
 	// Millis is the estimated time from the version switch to the last migration step. It does not include time spent
 	// on disk writes or on client transactions.
 	Millis int64 `json:"ms"`
+	// Unavailable lists the indexes and key orders that may be impossible to iterate until the migration is almost
+	// complete, such as "the index owner of cards".
+	Unavailable []string `json:"unavailable,omitempty"`
 }
 
 // RehearsalRejection is a transaction on the chain that the rehearsed version would reject.
@@ -163,11 +172,44 @@ type RehearsalRejection struct {
 	Reason string       `json:"reason"`
 }
 
-// RehearsalDifference is a state entry that the rehearsed version would have written differently. Long values are
-// truncated, and an absent value is empty.
+// RehearsalDifference is a state entry that the rehearsed version would have written differently. For a MovedMap, the
+// present value is the result of converting the chain's entry.
 type RehearsalDifference struct {
-	Prefix  string `json:"prefix"`
-	Key     string `json:"key"`
+	// Prefix is the name of a map, or a category such as "accounts". The Key of a map entry is JSON.
+	Prefix string `json:"prefix"`
+	Key    string `json:"key"`
+	// Fields lists the first few fields that differ, and MoreFields counts the rest.
+	Fields     []FieldDifference `json:"fields"`
+	MoreFields int               `json:"more_fields,omitempty"`
+}
+
+// FieldDifference is a part of a value that differs between two versions.
+type FieldDifference struct {
+	// Path locates the field, as in "balances.native" or "bids[2].price". It is empty for the whole value.
+	Path string `json:"path"`
+	// Present and New are the values as JSON, or empty if absent. Long values are cut around their first difference.
 	Present string `json:"present"`
 	New     string `json:"new"`
+}
+
+// Conversion summarizes how a MovedMap converts the entries of the map From into entries of the map To.
+type Conversion struct {
+	From string `json:"from"`
+	To   string `json:"to"`
+	// Entries is the number of entries to convert. Changed counts those in which an existing field of the value is
+	// changed or dropped.
+	Entries int `json:"entries"`
+	Changed int `json:"changed"`
+	// Examples shows a few entries, chosen to cover different kinds of change.
+	Examples []ConversionExample `json:"examples"`
+}
+
+// ConversionExample is an entry before and after its conversion. Keys and values are JSON, and long values are cut.
+type ConversionExample struct {
+	OldKey   string `json:"old_key"`
+	OldValue string `json:"old_value"`
+	NewKey   string `json:"new_key"`
+	NewValue string `json:"new_value"`
+	// Fields lists the first few existing fields that the conversion changes or drops.
+	Fields []FieldDifference `json:"fields,omitempty"`
 }

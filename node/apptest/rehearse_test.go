@@ -63,7 +63,7 @@ func TestRehearse(t *testing.T) {
 		}
 		// The new version counts each payment twice, and its migration records that there were no earlier payments.
 		if r.Different != 2 || r.Prefixes["tally"] != 2 ||
-			r.Differences[1] != (api.RehearsalDifference{Prefix: "tally", Key: `"n"`, Present: `"3"`, New: `"6"`}) {
+			!hasDifference(r, "tally", `"n"`, api.FieldDifference{Present: `"3"`, New: `"6"`}) {
 			t.Errorf("differences %+v", r.Differences)
 		}
 		r = rehearse("small")

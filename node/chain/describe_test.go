@@ -2,7 +2,7 @@ package chain
 
 import "testing"
 
-func TestDescribeKey(t *testing.T) {
+func TestClassifyKey(t *testing.T) {
 	t.Parallel()
 	for key, want := range map[string][2]string{
 		keyChainVersion:              {"", "chain_version"},
@@ -12,8 +12,8 @@ func TestDescribeKey(t *testing.T) {
 		"b/eth":                      {"bridges", `"eth"`},
 		keyEvents:                    {"events", ""},
 	} {
-		if part, name := DescribeKey([]byte(key)); part != want[0] || name != want[1] {
-			t.Errorf("DescribeKey(%q) = %q, %q, want %q", key, part, name, want)
+		if part, name := classifyKey([]byte(key)); part != want[0] || name != want[1] {
+			t.Errorf("classifyKey(%q) = %q, %q, want %q", key, part, name, want)
 		}
 	}
 }

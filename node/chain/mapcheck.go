@@ -42,6 +42,7 @@ type declaredMap interface {
 	// checkMove test-converts about size bytes of entries from each end of the old Map, if this is a MovedMap.
 	checkMove(r Reader, app string, size int) error
 	checkForm(r Reader) (bool, error)
+	rehearsedMap
 }
 
 // mapDescription is the non-generic part of a Map's declaration.
@@ -148,7 +149,7 @@ func (e *Executor) checkState(ctx context.Context, s *State, version string, siz
 				return err
 			}
 		}
-		if err := code.checkListed(r); err != nil {
+		if err := code.checkListed(r, s.Migration()); err != nil {
 			return err
 		}
 		if err := code.checkMaps(r, size); err != nil {
@@ -245,8 +246,8 @@ func (c *appCode) checkDeclarations(r Reader, running *appCode) error {
 }
 
 // checkListed returns an error if the state contains entries of a map that this version does not list. Those entries
-// would become unreachable, for example because the map was merely renamed.
-func (c *appCode) checkListed(r Reader) error {
+// would become unreachable, for example because the map was merely renamed. moving may be nil.
+func (c *appCode) checkListed(r Reader, moving *MigrationProgress) error {
 	var unlisted []string
 	if err := r.Range([]byte(formPrefix), codec.PrefixEnd([]byte(formPrefix)), func(key, _ []byte) bool {
 		if name := string(key[len(formPrefix):]); c.findMap(name) == nil {
@@ -263,6 +264,10 @@ func (c *appCode) checkListed(r Reader) error {
 			return false
 		}); err != nil {
 			return err
+		}
+		if hasEntries && moving != nil && c.findMigration(moving.Names[0]) == nil {
+			return fmt.Errorf("%w: the migration %s has not finished, and version %s lacks it: wait until `upgrade "+
+				"status` no longer lists the migration", ErrMapChanged, moving.Names[0], c.app.CodeVersion())
 		}
 		if hasEntries {
 			return fmt.Errorf("%w: %s has entries, and version %s does not list it: add it, or the MovedMap that "+

@@ -107,7 +107,8 @@ func TestMovedMapPassesTheTrial(t *testing.T) {
 		t.Fatal(fault)
 	}
 	third := newExecutor(t, l.leader.genesis, newSchedulerApp("c", Uses(NewMap[uint64, string]("locks-2"))))
-	if _, err := third.TryMigrate(t.Context(), l.state, "c"); !errors.Is(err, ErrMapChanged) {
+	if _, err := third.TryMigrate(t.Context(), l.state, "c"); !errors.Is(err, ErrMapChanged) ||
+		!strings.Contains(err.Error(), "locks-2 has not finished") {
 		t.Errorf("while the old map has entries: %v", err)
 	}
 	l.after(StepPause)

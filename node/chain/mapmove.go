@@ -30,8 +30,9 @@ const maxUnmoved = 2000
 //
 // For any other order, Range and Page have to sort the unmigrated entries, and return [ErrMoving] while more than 2000
 // remain. If the map keys change, a retained index also returns ErrMoving when more than 2000 unmigrated entries share
-// one index key. An App that must iterate even then can read both maps separately: the new Map with [Span.Moved], and
-// the old Map for the remaining entries.
+// one index key. To avoid rejecting transactions, add an index in one version, and use it only in the next. An App
+// that must iterate during the migration can read both maps separately: the new Map with [Span.Moved], and the old Map
+// for the remaining entries.
 //
 // The migration is named after the new Map. It starts when the chain upgrades to the first version that lists the Map,
 // and never runs on a chain that started with such a version. Each step is a scheduled message that moves up to 250
@@ -70,6 +71,10 @@ type oldForm[K, V any] interface {
 	// convertAll converts about size bytes of entries from each end of the old Map, checks that the new Map of app
 	// could store them, and passes them to fn. It includes the entries that have yet to move into the old Map.
 	convertAll(r Reader, app string, size int, fn func(Entry[K, V]) error) error
+	// The next three methods serve rehearsals. See their implementations.
+	resolve(r Reader, stored, text []byte) (Entry[K, V], bool, error)
+	conversions(r Reader, app string, fn func(before, after MapEntry)) error
+	unavailable(r Reader, o *order[K, V]) (bool, error)
 	source() declaredMap
 	migration() *migration
 }
@@ -258,13 +263,20 @@ func (m *move[OldK, OldV, K, V]) moveEntry(ctx *Context, stored, text []byte) er
 }
 
 func (m *move[OldK, OldV, K, V]) convertAll(r Reader, app string, size int, fn func(Entry[K, V]) error) error {
+	return m.convertEach(r, app, size, func(_ Entry[OldK, OldV], e Entry[K, V]) error { return fn(e) })
+}
+
+// convertEach is like convertAll, but passes both forms of each entry to fn.
+func (m *move[OldK, OldV, K, V]) convertEach(
+	r Reader, app string, size int, fn func(Entry[OldK, OldV], Entry[K, V]) error,
+) error {
 	convert := func(old Entry[OldK, OldV]) error {
 		e, err := m.tryMove(app, old)
 		if err != nil {
 			return fmt.Errorf("migration %s cannot convert the entry %v of %s: %w", m.to.name, old.Key, m.from.name,
 				err)
 		}
-		return fn(e)
+		return fn(old, e)
 	}
 	if m.from.old != nil {
 		if err := m.from.old.convertAll(r, app, size, convert); err != nil {
@@ -324,6 +336,9 @@ func (o *order[K, V]) sorted(entries []Entry[K, V], b bounds) (list []unmoved[K]
 // visitBoth iterates over a MovedMap, merging its migrated and unmigrated entries into a single order. fn may modify
 // any entry, so each entry is read only after fn has returned for the previous entry.
 func (o *order[K, V]) visitBoth(r Reader, b bounds, fn visitor[K, V]) error {
+	if ctx, ok := r.(*Context); ok && ctx.overlay.probe.refuses(MapOrder{o.m.name, o.name}) {
+		return fmt.Errorf("%s: %w", o.m.name, ErrMoving)
+	}
 	var waiting []unmoved[K]
 	for rest, last := b, false; len(waiting) > 0 || !last; {
 		if len(waiting) == 0 {

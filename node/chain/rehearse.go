@@ -1,11 +1,8 @@
 package chain
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
@@ -18,48 +15,9 @@ type Rehearsal struct {
 	Transactions int
 	Rejected     []RejectedTx
 
-	timekeeper []byte   // state key of the timekeeper's account
-	moved      [][]byte // the key prefixes of the maps that the migrations read or write
-	movedForms []string // the state keys of those maps' schemas
-	step       Timer    // Timer of the migration steps, or 0 if there is no migration
-}
-
-// Incidental reports whether the entry under key can differ between the rehearsal and the real chain even if both
-// versions behave identically. That applies to the timekeeper's account, whose nonce counts scheduled messages. During
-// a migration it also applies to the migrated maps, to the scheduled migration step, and to the events hash, which
-// covers the positions of transactions.
-func (r *Rehearsal) Incidental(key []byte) bool {
-	text := string(key)
-	switch {
-	case bytes.Equal(key, r.timekeeper):
-		return true
-	case r.step == 0:
-		return false
-	case strings.HasPrefix(text, timePrefix):
-		return text != keyLastTimer && timerOfKey(text) == r.step
-	}
-	return text == keyEvents || slices.Contains(r.movedForms, text) ||
-		slices.ContainsFunc(r.moved, func(prefix []byte) bool { return bytes.HasPrefix(key, prefix) })
-}
-
-// newRehearsal returns a Rehearsal that starts from the state directly after the switch to code.
-func newRehearsal(switched *State, code *appCode) *Rehearsal {
-	r := &Rehearsal{State: switched, timekeeper: AccountKey(Timekeeper())}
-	p, app := switched.Migration(), code.app.Name()
-	if p == nil {
-		return r
-	}
-	r.step = p.timer
-	for _, m := range code.maps {
-		if m.migration == nil || !slices.Contains(p.Names, m.migration.name) {
-			continue // a MovedMap whose migration has finished is compared like any other map
-		}
-		for _, name := range []string{m.name, m.old.describe().name} {
-			r.moved = append(r.moved, appKey(app, []byte(name+"\x00")))
-			r.movedForms = append(r.movedForms, string(appKey(app, []byte(formPrefix+name))))
-		}
-	}
-	return r
+	executor *Executor
+	step     Timer       // Timer of the migration steps, or 0 if there is no migration
+	probe    *orderProbe // nil except in Executor.RejectedWhileMoving
 }
 
 // RejectedTx is a transaction that the chain accepted but the rehearsed version rejects. Index and Hash are zero for a
@@ -78,11 +36,21 @@ type RejectedTx struct {
 func (e *Executor) Rehearse(
 	ctx context.Context, from *State, version string, to block.Height, blockAt func(block.Height) (*block.Block, error),
 ) (*Rehearsal, error) {
+	return e.rehearse(ctx, from, version, to, blockAt, nil)
+}
+
+func (e *Executor) rehearse(
+	ctx context.Context, from *State, version string, to block.Height, blockAt func(block.Height) (*block.Block, error),
+	probe *orderProbe,
+) (*Rehearsal, error) {
 	st, err := e.switched(ctx, from, version)
 	if err != nil {
 		return nil, err
 	}
-	out := newRehearsal(st, e.codeFor(version))
+	out := &Rehearsal{State: st, executor: e, probe: probe}
+	if p := st.Migration(); p != nil {
+		out.step = p.timer
+	}
 	for h := from.height + 1; h <= to; h++ {
 		b, err := blockAt(h)
 		if err != nil {
@@ -118,6 +86,7 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 		return err
 	}
 	r.overlay.ctx = ctx
+	r.overlay.probe = out.probe
 	rejected := func(i int, fault *TxError) error {
 		out.Rejected = append(out.Rejected,
 			RejectedTx{Height: b.Header.Height, Index: i, Hash: b.Txs[i].Hash(), Err: fault})
@@ -125,6 +94,7 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 	}
 	// The new code may have scheduled different messages, so run those instead of the block's RunDue transactions.
 	due := blockBuilder{executor: e, execution: r, spec: BuildSpec{OnScheduled: func(s Scheduled) {
+		out.probe.conclude(s.Type, s.Fault)
 		if s.Fault != nil {
 			out.Rejected = append(out.Rejected,
 				RejectedTx{Height: b.Header.Height, Err: txErrorf(Rejected, "%s: %s", s.Name, s.Fault.Message)})
@@ -150,6 +120,7 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 		}
 		r.loads.fetched = recordedAnswers(b, i) // look up by i, the original index, which may differ in this execution
 		fault, err := r.checkAndExecute(tx)
+		out.probe.conclude(tx.Types(), fault)
 		if err == nil && fault != nil {
 			err = rejected(i, fault)
 		}

@@ -220,7 +220,11 @@ func (n adminNode) RehearseUpgrade(_ context.Context, req api.RehearsalRequest) 
 			Names: []string{"lots"}, Entries: 200_000, Tried: 50_000, Blocks: 800, StepMicros: 3000, Millis: 8000,
 		},
 		SwitchMicros: 40,
-		Differences:  []api.RehearsalDifference{{Prefix: "shop", Key: `"open"`, Present: `"1"`}},
+		Differences:  []api.RehearsalDifference{{Prefix: "shop", Key: `"open"`, Fields: []api.FieldDifference{{Present: `"1"`}}}},
+		Conversions: []api.Conversion{{From: "old-lots", To: "lots", Entries: 9, Changed: 1, Examples: []api.ConversionExample{{
+			OldKey: "7", OldValue: `{"price":5}`, NewKey: "7", NewValue: `{"price":0}`,
+			Fields: []api.FieldDifference{{Path: "price", Present: "5", New: "0"}},
+		}}}},
 	}, nil
 }
 
@@ -280,6 +284,7 @@ upgrade to c is pending (proposed in block 900): confirming
 	clitest.MustHave(t, refused(t, "upgrade", "propose", "--config", conf, "--to", "b"), "the chain runs b")
 	clitest.MustHave(t, good(t, "upgrade", "rehearse", "--config", conf, "--to", "c"),
 		"the switch will pause the chain for about 40µs",
+		`shop "open": absent instead of "1"`, "in 1 of 9 entries", `before  7  {"price":5}`, "price is 0 instead of 5",
 		"migrating lots will take about 8s on idle nodes, and longer under load or with slow disks: "+
 			"200000 entries in 800 blocks of 3ms each")
 	var members api.Members

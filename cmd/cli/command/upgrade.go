@@ -240,10 +240,11 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 			"replay the subsequent blocks with that version. It reports which transactions the version would\n" +
 			"reject and which state entries would differ. The results are discarded, and the chain is not\n" +
 			"affected. The node's binary must contain the version. Run the command on a follower.\n\n" +
-			"rehearse also converts every entry of each MovedMap, and times the first steps to estimate how\n" +
-			"long that migration will take.\n\n" +
+			"rehearse also converts every entry of each MovedMap, shows a few entries before and after, and\n" +
+			"estimates how long that migration will take. It warns if the version would reject transactions\n" +
+			"in the meantime.\n\n" +
 			"It fails if the version cannot read or convert an entry, if it cannot decode a scheduled message,\n" +
-			"if the migration fails, or if two runs give different results.",
+			"if the migration fails on the latest state, or if two runs give different results.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := chain.CheckVersion(req.Version); err != nil {
 				return fmt.Errorf("--to: %w", err)
@@ -276,13 +277,19 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 func rehearsalText(r *api.Rehearsal) string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
-	if r.From > r.To {
+	switch {
+	case r.From > r.To && r.Skipped != "":
+		line("migrated the state of block %d from %s to %s; no blocks were replayed", r.To, r.ChainVersion, r.Version)
+	case r.From > r.To:
 		line("migrated the state of block %d from %s to %s; no blocks were replayed, because there is no older "+
 			"stored state", r.To, r.ChainVersion, r.Version)
-	} else {
+	default:
 		line("replayed blocks %d to %d with %s instead of %s: %s in %v (currently %v)", r.From, r.To, r.Version,
 			r.ChainVersion, output.Count(r.Transactions, "transaction", "transactions"),
 			micros(r.NewMicros), micros(r.PresentMicros))
+	}
+	if r.Skipped != "" {
+		line("  skipped older blocks, because %s", r.Skipped)
 	}
 	line("the switch will pause the chain for about %v", micros(r.SwitchMicros))
 	if m := r.Migration; m != nil {
@@ -291,7 +298,23 @@ func rehearsalText(r *api.Rehearsal) string {
 			strings.Join(m.Names, ", "), time.Duration(m.Millis)*time.Millisecond,
 			output.Count(m.Entries, "entry", "entries"), output.Count(m.Blocks, "block", "blocks"),
 			micros(m.StepMicros), m.Tried)
-		line("the comparison below leaves out the moved maps and the events")
+		for _, order := range m.Unavailable {
+			line("  until then, messages and queries that iterate over %s can fail with chain.ErrMoving", order)
+		}
+	}
+	for _, c := range r.Conversions {
+		line("converting %s to %s changes or drops fields in %d of %s; sample:", c.From, c.To, c.Changed,
+			output.Count(c.Entries, "entry", "entries"))
+		for _, e := range c.Examples {
+			line("  before  %s  %s", e.OldKey, e.OldValue)
+			line("  after   %s  %s", e.NewKey, e.NewValue)
+			if len(e.Fields) > 0 {
+				line("          %s", fieldsText(e.Fields, 0))
+			}
+		}
+	}
+	if r.Migration != nil {
+		line("the comparison below converts the current entries first, and leaves out the events")
 	}
 	line("%s would be rejected", output.Count(r.RejectedCount, "transaction", "transactions"))
 	for _, x := range r.Rejected {
@@ -304,7 +327,23 @@ func rehearsalText(r *api.Rehearsal) string {
 	line("%s would differ%s", output.Count(r.Different, "state entry", "state entries"),
 		strings.TrimSuffix(": "+strings.Join(parts, ", "), ": "))
 	for _, d := range r.Differences {
-		line("  %s %s: %s instead of %s", d.Prefix, d.Key, cmp.Or(d.New, "nothing"), cmp.Or(d.Present, "nothing"))
+		line("  %s %s: %s", d.Prefix, d.Key, fieldsText(d.Fields, d.MoreFields))
 	}
 	return b.String()
+}
+
+// fieldsText formats the fields that differ in one entry, as in "points is 100 instead of 110".
+func fieldsText(fields []api.FieldDifference, more int) string {
+	var parts []string
+	for _, f := range fields {
+		text := cmp.Or(f.New, "absent") + " instead of " + cmp.Or(f.Present, "absent")
+		if f.Path != "" {
+			text = f.Path + " is " + text
+		}
+		parts = append(parts, text)
+	}
+	if more > 0 {
+		parts = append(parts, fmt.Sprintf("and %d more", more))
+	}
+	return cmp.Or(strings.Join(parts, ", "), "only the encoding differs")
 }

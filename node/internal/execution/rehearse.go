@@ -1,13 +1,10 @@
 package execution
 
 import (
-	"bytes"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"math"
-	"strconv"
 	"strings"
 	"time"
 
@@ -18,21 +15,21 @@ import (
 )
 
 const (
-	// maxListed is the maximum number of rejected transactions, and of differing state entries, that a rehearsal
-	// reports individually.
+	// maxListed is the maximum number of rejected transactions that a rehearsal reports individually.
 	maxListed = 20
-	// maxCompared limits how many differing state entries are counted, because a migration may change every entry.
-	maxCompared = 100_000
 	// rehearsalCache is the cache size, in bytes, for the stored state that a rehearsal starts from.
 	rehearsalCache = 32 << 20
 	// rehearsedSteps limits how many migration steps a rehearsal executes and times, because their changes stay in
 	// memory. CheckState separately converts all entries, without keeping the results.
 	rehearsedSteps = 200
+	// switchRuns is how often the migration runs while transactions wait: in the final trial, on the leader, and on the
+	// followers.
+	switchRuns = 3
 )
 
 // Rehearse performs a dry run of an upgrade: it re-executes recent final blocks with the given application version,
 // and compares the result with the actual chain. It starts from the oldest stored state that is at most blocks behind
-// the tip, and discards all changes.
+// the tip, or from a later state if that one cannot be upgraded. It discards all changes.
 //
 // The node keeps working normally in the meantime. Only one rehearsal or trial migration runs at a time.
 func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Height) (api.Rehearsal, error) {
@@ -55,24 +52,28 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 	if err := e.cfg.Executor.CheckState(ctx, end, version); err != nil {
 		return api.Rehearsal{}, err
 	}
-	start, err := e.rehearsalStart(end, blocks)
-	if err != nil {
-		return api.Rehearsal{}, err
-	}
 	out := api.Rehearsal{
-		ChainVersion: end.ChainVersion(), Version: version, From: start.Height() + 1, To: end.Height(),
+		ChainVersion: end.ChainVersion(), Version: version, To: end.Height(),
 		Rejected: []api.RehearsalRejection{}, Differences: []api.RehearsalDifference{}, Prefixes: map[string]int{},
 		Warnings: e.cfg.Executor.UpgradeWarnings(end, version),
 	}
 	began := time.Now()
-	for st := start; st.Height() < end.Height(); {
-		b, err := e.cfg.Store.Block(st.Height() + 1)
-		if err == nil {
-			st, err = e.cfg.Executor.Replay(st, b)
-		}
-		if err = errors.Join(err, ctx.Err()); err != nil {
-			return out, fmt.Errorf("replay blocks with the current version: %w", err)
-		}
+	trial, err := e.cfg.Executor.TryMigrations(ctx, end, version)
+	if err != nil {
+		return out, err
+	}
+	out.SwitchMicros = switchRuns * time.Since(began).Microseconds()
+	start, err := e.rehearsalStart(end, blocks)
+	if err != nil {
+		return out, err
+	}
+	if start, err = e.skipToUpgradable(ctx, &out, start, end); err != nil {
+		return out, err
+	}
+	out.From = start.Height() + 1
+	began = time.Now()
+	if _, err := e.replayTo(ctx, start, end.Height()); err != nil {
+		return out, err
 	}
 	out.PresentMicros = time.Since(began).Microseconds()
 	began = time.Now()
@@ -91,28 +92,88 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 		out.Rejected = append(out.Rejected,
 			api.RehearsalRejection{Height: r.Height, Index: r.Index, Hash: r.Hash, Reason: r.Err.Error()})
 	}
-	if err := compareStates(&out, end, first); err != nil {
+	if err := compareStates(ctx, &out, end, first, trial); err != nil || trial.State.Migration() == nil {
 		return out, err
 	}
-	err = e.rehearseMigrations(ctx, &out, end)
+	if err := rehearseMigrations(ctx, &out, *trial); err != nil {
+		return out, err
+	}
+	err = e.warnOfRejections(ctx, &out, start, trial)
 	return out, err
+}
+
+// replayTo executes the stored blocks after st, up to height to, with the current version.
+func (e *Engine) replayTo(ctx context.Context, st *chain.State, to block.Height) (*chain.State, error) {
+	for st.Height() < to {
+		b, err := e.cfg.Store.Block(st.Height() + 1)
+		if err == nil {
+			st, err = e.cfg.Executor.Replay(st, b)
+		}
+		if err = errors.Join(err, ctx.Err()); err != nil {
+			return nil, fmt.Errorf("replay blocks with the current version: %w", err)
+		}
+	}
+	return st, nil
+}
+
+// skipToUpgradable returns a state between st and end on which the upgrade can be rehearsed. The upgrade has to succeed
+// only on the latest state: a repair may well fail on a state from before the damage. Each failure skips half of the
+// remaining blocks, and is noted in out.
+func (e *Engine) skipToUpgradable(ctx context.Context, out *api.Rehearsal, st, end *chain.State) (*chain.State, error) {
+	for st.Height() < end.Height() {
+		var err error
+		if st.Migration() != nil && end.Migration() == nil {
+			err = errors.New("the previous migration was still running")
+		} else if _, err = e.cfg.Executor.TryMigrations(ctx, st, out.Version); err == nil {
+			break
+		}
+		out.Skipped = fmt.Sprintf("the upgrade is possible now, but was not at block %d: %v", st.Height(), err)
+		if st, err = e.replayTo(ctx, st, end.Height()-(end.Height()-st.Height())/2); err != nil {
+			return nil, err
+		}
+	}
+	return st, nil
+}
+
+// warnOfRejections adds a warning for each order that the new version iterates, but that is unavailable during the
+// migration of the latest state.
+func (e *Engine) warnOfRejections(
+	ctx context.Context, out *api.Rehearsal, start *chain.State, trial *chain.MigrationTrial,
+) error {
+	orders, err := trial.UnavailableOrders(ctx)
+	if err != nil || len(orders) == 0 {
+		return err
+	}
+	rejected, err := e.cfg.Executor.RejectedWhileMoving(ctx, start, out.Version, out.To, e.cfg.Store.Block, orders)
+	if err != nil {
+		return err
+	}
+	m := out.Migration
+	for _, o := range orders {
+		m.Unavailable = append(m.Unavailable, o.String())
+		var affected string
+		switch types := rejected[o]; {
+		case len(types) > 0:
+			affected = fmt.Sprintf("messages of type %s, which iterate over %s,",
+				strings.Join(types[:min(len(types), maxListed)], ", "), o)
+		case out.Transactions == 0:
+			affected = fmt.Sprintf("any message that iterates over %s (no transactions were replayed to check)", o)
+		default:
+			continue
+		}
+		out.Warnings = append(out.Warnings, fmt.Sprintf("during its migration, version %s would reject %s for about "+
+			"%v (%d blocks), and longer under load: migrate the map in one version, and iterate over it only in the "+
+			"next", out.Version, affected, time.Duration(m.Millis)*time.Millisecond, m.Blocks))
+	}
+	return nil
 }
 
 // rehearseMigrations runs the first steps of the new version's migrations on the latest state, and extrapolates the
 // duration of the full migration. It runs the steps twice to check that they are deterministic.
-func (e *Engine) rehearseMigrations(ctx context.Context, out *api.Rehearsal, end *chain.State) error {
-	began := time.Now()
-	trial, err := e.cfg.Executor.TryMigrations(ctx, end, out.Version)
-	if err != nil {
-		return err
-	}
-	out.SwitchMicros = time.Since(began).Microseconds()
-	if trial.State.Migration() == nil {
-		return nil
-	}
-	second := *trial
+func rehearseMigrations(ctx context.Context, out *api.Rehearsal, trial chain.MigrationTrial) error {
+	second := trial
 	estimate := api.MigrationEstimate{Names: trial.State.Migration().Names}
-	began = time.Now()
+	began := time.Now()
 	if err := trial.Run(ctx, rehearsedSteps); err != nil {
 		return err
 	}
@@ -163,47 +224,4 @@ func (e *Engine) rehearsalStart(end *chain.State, blocks block.Height) (*chain.S
 		}
 	}
 	return end, nil // no suitable stored state, so rehearse only the migration
-}
-
-// compareStates records in out the state entries that the rehearsed version would have written differently. It skips
-// the entries that are expected to differ: the chain parameters, which contain the version, and the entries matched by
-// [chain.Rehearsal.Incidental].
-func compareStates(out *api.Rehearsal, have *chain.State, rehearsed *chain.Rehearsal) error {
-	err := merkle.Diff(have.Map(), rehearsed.State.Map(), func(key, present, next []byte) bool {
-		prefix, name := chain.DescribeKey(key)
-		if prefix == "" || rehearsed.Incidental(key) {
-			return true
-		}
-		out.Different++
-		out.Prefixes[prefix]++
-		if len(out.Differences) < maxListed {
-			out.Differences = append(out.Differences,
-				api.RehearsalDifference{
-					Prefix: prefix, Key: name, Present: shortValue(present),
-					New: shortValue(next),
-				})
-		}
-		return out.Different < maxCompared
-	})
-	if err != nil {
-		return fmt.Errorf("compare the states: %w", err)
-	}
-	return nil
-}
-
-// shortValue formats a value for display, truncating it if it is long. It returns "" for nil.
-func shortValue(v []byte) string {
-	const most = 48
-	if v == nil {
-		return ""
-	}
-	cut := v[:min(len(v), most)]
-	text := strconv.Quote(string(cut))
-	if bytes.ContainsFunc(cut, func(r rune) bool { return r < ' ' || r == 0xfffd }) {
-		text = hex.EncodeToString(cut)
-	}
-	if len(v) > most {
-		text += fmt.Sprintf("... (%d bytes)", len(v))
-	}
-	return text
 }
