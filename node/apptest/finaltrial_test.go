@@ -64,6 +64,7 @@ func TestRepairUnderLiveTraffic(t *testing.T) {
 		c.fillSavings()
 		traffic := c.watch("cy", 0, 1, 2)
 		c.Propose("2")
+		c.until("the leader checks the readiness", spent.Load) // asking for the status would start a trial too
 		for i := range c.nodes {
 			c.awaitUpgradeProblem(i, api.PhaseWaiting, "insufficient funds")
 		}
@@ -117,7 +118,7 @@ func TestFailedFinalTrial(t *testing.T) {
 				c.awaitUpgradeProblem(0, api.PhaseWaiting, want)
 				for range 10 {
 					began := time.Now()
-					c.Send("ann", payment{})
+					c.Send("ann", payment{chain.NewAmount(1)})
 					if waited := time.Since(began); waited > promisedPause {
 						t.Errorf("a payment waited %v", waited)
 					}
@@ -214,7 +215,7 @@ func TestMigrationFailsAfterTheSwitch(t *testing.T) {
 					c.Start(i)
 				}
 				c.AwaitVersion("2")
-				c.Send("ann", payment{})
+				c.Send("ann", payment{chain.NewAmount(1)})
 			})
 		})
 	}

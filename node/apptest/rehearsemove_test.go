@@ -122,7 +122,7 @@ func TestRehearsalOfARepair(t *testing.T) {
 				!hasDifference(r, "accounts", Account("ann").String(), balance) || !hasDifference(r, "assets", "native", supply) {
 				t.Errorf("%+v", r)
 			}
-			c.Send("bob", payment{})
+			c.Send("bob", payment{chain.NewAmount(1)})
 		}
 	})
 }
