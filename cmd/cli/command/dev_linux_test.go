@@ -188,13 +188,14 @@ func TestDevWithEditedApplication(t *testing.T) {
 	d.await(`upgrade propose .* --to oops-2`)
 }
 
-func TestDevGivesTheWorkerAKey(t *testing.T) {
+func TestDevWorkerAndQuery(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	d := newDevFixture(t)
 	d.start("oops, working")
 	d.await(`block 1 +worker: do what="nothing"`)
+	clitest.MustHave(t, refused(t, "query", "scores", "alice"), "no entry", dev.Account("alice").String())
 }
 
 func TestDevSuggestsAValidMessage(t *testing.T) {

@@ -33,7 +33,9 @@ func RunTests(m *testing.M, modules []Module) {
 	case "oops, seeded":
 		Main("baton", modules, seededOops{newOops("oops-1")})
 	case "oops, working":
-		Main("baton", modules, workingOops{newOops("oops-1")})
+		app := newOops("oops-1")
+		app.Handlers[3] = chain.Uses(chain.NewMap[chain.PublicKey, uint64]("scores"))
+		Main("baton", modules, workingOops{app})
 	case "oops, next":
 		Main("baton", modules, newOops("oops-2"), newOops("oops-1"))
 	default:

@@ -23,8 +23,9 @@ import (
 
 // queryCommand holds the flags of `query`, and its client while it runs.
 type queryCommand struct {
-	cmd    *cobra.Command
-	client *client.Client
+	program *Program
+	cmd     *cobra.Command
+	client  *client.Client
 
 	cursor                    string
 	limit                     int
@@ -33,7 +34,7 @@ type queryCommand struct {
 
 func newQueryCmd(p *Program) *cobra.Command {
 	var nodes APIFlags
-	q := &queryCommand{}
+	q := &queryCommand{program: p}
 	q.cmd = &cobra.Command{
 		Use:   "query [MAP [KEY] | QUERY [PARAMETER=VALUE...]]",
 		Short: "Read the application's maps and call its queries",
@@ -81,9 +82,12 @@ func (q *queryCommand) run(ctx context.Context, args []string) error {
 		return output.Result(q.cmd, q.asJSON, list, "%s", mapListText(list))
 	}
 	name, args := args[0], args[1:]
-	isMap := slices.ContainsFunc(list.Maps, func(m api.MapInfo) bool { return m.Name == name })
+	at := slices.IndexFunc(list.Maps, func(m api.MapInfo) bool { return m.Name == name })
 	isQuery := slices.ContainsFunc(list.Queries, func(i api.QueryInfo) bool { return i.Name == name })
-	if isMap && !q.app {
+	if at >= 0 && !q.app {
+		if key := list.Maps[at].Key; len(args) == 1 && len(key) == 1 && key[0].Type == "bytes32" {
+			args[0] = q.program.resolveAccount(args[0])
+		}
 		return q.readMap(ctx, name, args, params)
 	}
 	// Try even an unlisted name, because an application can serve queries without declaring their types.
