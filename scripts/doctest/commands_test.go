@@ -115,7 +115,7 @@ func needTools(t *testing.T, findTools string) {
 // settings. It also makes curl retry, because a cluster on a busy machine may briefly have no leader.
 const prelude = `trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT
 for name in GOCACHE GOMODCACHE GOPATH GOENV; do export "$name=$(go env $name)"; done
-export HOME=$1
+export HOME=$1 XDG_STATE_HOME=
 printf 'retry = 30\nretry-delay = 1\nretry-connrefused\n' >~/.curlrc
 `
 

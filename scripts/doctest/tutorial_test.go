@@ -3,14 +3,49 @@ package doctest
 import (
 	"fmt"
 	"go/format"
+	"regexp"
 	"strings"
 	"testing"
 )
 
 const tutorial = "node/docs/TUTORIAL.md"
 
+// firstTerminal defines shell functions that stand in for the terminal in which the reader runs dev.
+const firstTerminal = `
+stop_dev() {
+  if [ -n "$dev" ]; then kill -INT -- -$dev; wait $dev || true; fi
+}
+trap stop_dev EXIT
+await_line() {
+  for _ in $(seq 6000); do
+    if grep -qE -- "$1" ~/dev.log; then return; fi
+    kill -0 $dev || break
+    sleep 0.1
+  done
+  cat ~/dev.log
+  return 1
+}
+start_dev() {
+  stop_dev
+  : >~/dev.log
+  set -m
+  "$@" >>~/dev.log 2>&1 &
+  dev=$!
+  set +m
+  await_line Ctrl-C
+  sed /Ctrl-C/q ~/dev.log
+}
+leader_pid() { sed -n 's/.*is the leader (pid \(.*\))/\1/p' ~/dev.log | tail -1; }
+`
+
+// examplePID is the number that the reader replaces with the leader's process ID.
+const examplePID = "12345"
+
+var startsDev = regexp.MustCompile(`^(go run \.|\./tickets) dev\b.*\n$`)
+
 // tutorialSteps returns the tutorial as shell commands. A go block is a whole file, named by the caption above it. An
-// sh block is a command, and the text block after it is everything that the command prints.
+// sh block is a command, and the text block after it is everything that the command prints. A log block contains
+// lines that dev prints, in any order.
 func tutorialSteps(t *testing.T) (steps []command) {
 	t.Helper()
 	const fenced = "(?ms)^(?:\\*\\*`([^`]+)`\\*\\*\n\n)?```(\\w*)\n(.*?)^```$"
@@ -21,11 +56,18 @@ func tutorialSteps(t *testing.T) (steps []command) {
 				t.Errorf("%s is not formatted with gofmt (error: %v)", file, err)
 			}
 			steps = append(steps, command{text: fmt.Sprintf("cat >%s <<'EOF'\n%sEOF\n", file, body)})
+		case kind == "sh" && startsDev.MatchString(body): // the port must be explicit, so that run can remap it
+			steps = append(steps, command{text: "start_dev " + strings.TrimSpace(body) + " --base-port 7000\n", output: "…"})
 		case kind == "sh":
-			steps = append(steps, command{text: body})
+			steps = append(steps, command{text: strings.ReplaceAll(body, examplePID, "$(leader_pid)")})
+		case kind == "log":
+			for line := range strings.Lines(body) {
+				pattern := strings.NewReplacer("…", ".*", examplePID, ".*").Replace(regexp.QuoteMeta(strings.TrimSpace(line)))
+				steps = append(steps, command{text: fmt.Sprintf("await_line '^%s$'\n", pattern)})
+			}
 		case kind == "text" && len(steps) > 0:
 			last := &steps[len(steps)-1]
-			last.output = body
+			last.output = strings.ReplaceAll(body, ":7002", ":…")
 			if strings.HasPrefix(body, "tickets: ") { // an error message, so the command must fail
 				last.text = fmt.Sprintf("if %sthen exit 1; fi\n", last.text)
 				last.output = strings.TrimSpace(body) + "…" // after a slow response, the message ends with a hint
@@ -43,7 +85,7 @@ func TestTutorial(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	needTools(t, "hash curl make")
+	needTools(t, "hash make")
 	// The tutorial needs only baton's own dependencies, so it runs offline once the module cache contains them. It
 	// keeps GOFLAGS to share the build cache, and skips vet, which would analyze every dependency again. The longer
 	// election timeout keeps an overloaded machine from changing leaders all the time.
@@ -54,5 +96,5 @@ export BATON_TIMING_HEARTBEAT=100ms BATON_TIMING_ELECTION_TIMEOUT=2s
 ln -s "$PWD" ~/baton
 cd ~
 exec 2>&1`
-	run(t, prepare, steps)
+	run(t, firstTerminal+prepare, steps)
 }
