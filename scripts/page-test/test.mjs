@@ -40,23 +40,20 @@ function observe() {
   window.seen = { violations: [], shift: 0, shifted: [], userInput: [] };
   const now = { sum: 0, first: -Infinity, last: -Infinity, sources: [] };
   document.addEventListener('securitypolicyviolation', (e) => window.seen.violations.push(`${e.violatedDirective} ${e.blockedURI}`));
-  // Long advice moves the rest of the page on purpose, so ignore the frames in which its height changes.
-  const adviceHeights = () => ['verdict', 'members'].map((id) => document.getElementById(id)?.offsetHeight).join();
-  const adviceResizes = [];
+  // Long advice pushes the sections below it down on purpose. Once that has happened, count only shifts within sections.
+  let adviceHasGrown = false;
   addEventListener('DOMContentLoaded', () => {
-    let heights = adviceHeights();
-    const advice = new ResizeObserver(() => {
-      if (heights !== adviceHeights()) adviceResizes.push(performance.now());
-      heights = adviceHeights();
+    const heights = () => ['verdict', 'members'].map((id) => document.getElementById(id)?.offsetHeight).join();
+    const changes = new MutationObserver(() => {
+      adviceHasGrown ||= document.querySelector('#verdict-next:not(:empty), #verdict-notes li, .health.ill') && heights() !== initial;
     });
-    for (const node of document.querySelectorAll('#verdict, #members')) advice.observe(node);
+    const initial = heights();
+    for (const node of document.querySelectorAll('#verdict, #members')) changes.observe(node, { childList: true, subtree: true });
   });
-  let lastShift = 0;
   new PerformanceObserver((list) => {
     for (const entry of list.getEntries()) {
-      const resized = adviceResizes.some((at) => lastShift < at && at <= entry.startTime);
-      lastShift = entry.startTime;
-      if (resized || entry.hadRecentInput || window.seen.userInput.some(([from, to]) => from <= entry.startTime && entry.startTime <= to)) continue;
+      if (adviceHasGrown && entry.sources.some((s) => s.node?.matches?.('section, .columns'))) continue;
+      if (entry.hadRecentInput || window.seen.userInput.some(([from, to]) => from <= entry.startTime && entry.startTime <= to)) continue;
       if (entry.startTime - now.last > 1000 || entry.startTime - now.first > 5000) Object.assign(now, { sum: 0, first: entry.startTime, sources: [] });
       now.last = entry.startTime;
       now.sum += entry.value;

@@ -65,7 +65,11 @@ function showMaps(maps) {
   return map;
 }
 
-function row({ key, value }) {
+// spaced adds a space after each comma between JSON values, so that lines wrap there instead of within a number.
+const spaced = (json) => json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|,/g, (token) => (token === ',' ? ', ' : token));
+
+function row(entry) {
+  const [key, value] = [entry.key, entry.value].map(spaced);
   const cell = el('td', {}, view.key ? value : value.slice(0, previewChars));
   if (!view.key && value.length > previewChars) {
     const button = el('button', { type: 'button' }, 'Show all');
