@@ -13,11 +13,11 @@
 //
 // # Layout of the backup store
 //
-//	PREFIX/states/HEIGHT-TIME-NODE         a state file: a snapshot of the state at one height
-//	PREFIX/blocks/GROUP/FROM-TO-TIME-NODE  a segment: blocks with their events, from one group of 10,000 heights
-//	PREFIX/undone/HEIGHT                   a marker: a restore has undone the prefix's blocks from this height on
+//	PREFIX/states/HEIGHT-TIME-NODE            a state file: a snapshot of the state at one height
+//	PREFIX/blocks/GROUP/FROM-TO-TIME-ID-NODE  a segment: blocks with their events, from one group of 10,000 heights
+//	PREFIX/undone/HEIGHT                      a marker: a restore has undone the prefix's blocks from this height on
 //
-// TIME is when a state was requested, or the time of a segment's highest block.
+// TIME is when a state was requested, or the time of a segment's highest block. ID makes the name unique.
 //
 // A prefix has the form FORMED-CLUSTER-KEY: the term in which a recovery formed the cluster, the first bytes of the
 // cluster ID, and the first bytes of a hash of the recipient (the public backup key). A prefix therefore never mixes

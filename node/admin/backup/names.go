@@ -135,12 +135,12 @@ type segment struct {
 // origin returns the time of the segment's highest block and the node that saved it, according to the segment's name.
 // The time is zero if the name contains none.
 func (s segment) origin() (blockTime time.Time, node string) {
-	fields := strings.SplitN(path.Base(s.name), "-", 4)
-	if len(fields) < 4 {
+	fields := strings.SplitN(path.Base(s.name), "-", 5)
+	if len(fields) < 5 {
 		return time.Time{}, ""
 	}
 	blockTime, _ = time.Parse(nameTime, fields[2]) // zero on error
-	return blockTime, fields[3]
+	return blockTime, fields[4]
 }
 
 // groupOf returns the first height of the group that contains h.
@@ -150,9 +150,11 @@ func groupDir(prefix string, h block.Height) string {
 	return fmt.Sprintf("%s/blocks/%012d", prefix, groupOf(h))
 }
 
+// segmentName returns a new name for a segment whose highest block has the time t. The name also contains the current
+// time, so that concurrent runs on one node never share a file: a run deletes its file if it reads back other bytes.
 func segmentName(prefix string, blocks api.HeightRange, t time.Time, node string) string {
-	dir := groupDir(prefix, blocks.To)
-	return fmt.Sprintf("%s/%012d-%012d-%s-%s", dir, blocks.From, blocks.To, t.UTC().Format(nameTime), node)
+	return fmt.Sprintf("%s/%012d-%012d-%s-%x-%s", groupDir(prefix, blocks.To), blocks.From, blocks.To,
+		t.UTC().Format(nameTime), time.Now().UnixNano(), node)
 }
 
 // listSegments returns the segments in the group that contains height h, highest first. foreign lists any files in the

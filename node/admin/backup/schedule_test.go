@@ -111,6 +111,36 @@ func TestNodesShareTheBlocks(t *testing.T) {
 	})
 }
 
+// interruptedStore calls afterPut between the upload of a file and its verification.
+type interruptedStore struct {
+	Store
+	afterPut func()
+}
+
+func (s interruptedStore) Put(ctx context.Context, name string, r io.Reader) error {
+	defer s.afterPut()
+	return s.Store.Put(ctx, name, r)
+}
+
+// The timer can start a run while an operator's run on the same node is saving the same blocks.
+func TestConcurrentRunsKeepEachOthersSegments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newNamesOnly()
+		first, _, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 9})
+		second := *first
+		var errSecond error
+		first.Store = interruptedStore{store, func() {
+			<-time.After(time.Millisecond)
+			delete(store.dirs, groupDir(prefix, 1)) // the second run lists the group before the upload is visible
+			_, errSecond = second.Run(t.Context())
+		}}
+		_, errFirst := first.Run(t.Context())
+		if err := errors.Join(errFirst, errSecond); err != nil || len(store.dirs[groupDir(prefix, 1)]) == 0 {
+			t.Errorf("the store contains the segments %q: %v", store.dirs[groupDir(prefix, 1)], err)
+		}
+	})
+}
+
 func TestNoNodeReliesOnALaggingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		job, first, _ := scheduled(t, newNamesOnly(), api.HeightRange{From: 1, To: 1})
