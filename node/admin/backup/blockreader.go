@@ -15,6 +15,9 @@ import (
 // maxSegmentBytes limits the memory for the blocks of one segment. A node writes at most 32 MiB plus one block.
 const maxSegmentBytes = 64 << 20
 
+// errFork is returned when the store contains validly signed blocks that contradict each other.
+var errFork = errors.New("the chain forks")
+
 // listSegments returns the segments that contain blocks from the given height on, ordered by their first height. Their
 // ranges are trimmed to that height and to the end of their source.
 func (r *Restore) listSegments(ctx context.Context, sources []source, from block.Height) (all []segment, _ error) {
@@ -73,6 +76,8 @@ type savedBlock struct {
 	file string
 	// rival is the name of a file that contains a different, validly signed block at the same height, if any.
 	rival string
+	// replaced is like rival, but names an earlier cluster's file. See [Restore.checkUnique].
+	replaced string
 }
 
 // blockReader merges segments, which may overlap or be forged, into an ascending sequence of signed blocks. It keeps
@@ -148,12 +153,48 @@ func (br *blockReader) add(file string, blocks []archive.OldBlock) {
 				"so it is forged or follows a missing key rotation", h))
 			return
 		}
-		// A recovery may replace a few blocks just below its key rotation (PROTOCOL K5), so the later cluster wins.
 		switch have := br.pending[h]; {
-		case have == nil || formed > formedIn(have.file):
+		case have == nil:
 			br.pending[h] = &savedBlock{Final: b.Final, file: file}
-		case formed == formedIn(have.file) && have.Block.Hash() != b.Block.Hash():
+		case have.Block.Hash() == b.Block.Hash():
+			if formed > formedIn(have.file) {
+				have.file = file
+			}
+		case formed > formedIn(have.file):
+			br.pending[h] = &savedBlock{Final: b.Final, file: file, replaced: have.file}
+		case formed < formedIn(have.file):
+			have.replaced = file
+		default:
 			have.rival = file
 		}
 	}
+}
+
+// checkUnique returns errFork if the store contains another signed block at the height of b.
+//
+// The exception is a recovery, which may replace a few blocks just below its key rotation (PROTOCOL K5). The previous
+// key signs those blocks, so they count only if the rotation's parent hashes lead back to them.
+func (r *Restore) checkUnique(ctx context.Context, b *savedBlock) error {
+	other, h := cmp.Or(b.rival, b.replaced), b.Block.Header.Height
+	if other == "" {
+		return nil
+	}
+	blocks, err := r.newBlockReader(ctx, h)
+	if err != nil {
+		return err
+	}
+	for last := b; last.rival == ""; {
+		if signersBelow(r.signers, last.Block.Header.Height+1).Newest().Formed >= formedIn(b.file) {
+			return nil
+		}
+		next, err := blocks.next(ctx)
+		if err != nil {
+			return err
+		}
+		if next == nil || next.Block.Header.Parent != last.Block.Hash() {
+			break
+		}
+		last = next
+	}
+	return fmt.Errorf("%w: %s and %s contain different signed blocks at height %d", errFork, b.file, other, h)
 }

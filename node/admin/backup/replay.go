@@ -37,6 +37,10 @@ func (e *IncompleteError) Error() string {
 	if errors.Is(e.Cause, errOutdated) {
 		return fmt.Sprintf("%s), but %v", loss, e.Cause)
 	}
+	if errors.Is(e.Cause, errFork) { // the blocks up to Reached may be forged too
+		return fmt.Sprintf("%v; %s): move the forged files out of the store (see BACKUP.md) before you consider "+
+			"`--to %d`, which may keep forged blocks", e.Cause, loss, e.Reached)
+	}
 	return fmt.Sprintf("%v; %s): if you cannot fix this (see BACKUP.md), accept the loss with `--to %d`", e.Cause, loss,
 		e.Reached)
 }
@@ -114,7 +118,9 @@ func (r *Restore) replay(ctx context.Context, im *archive.Importer, scratch *blo
 		if err != nil {
 			return err
 		}
-		if err := r.checkLink(b); err != nil {
+		if err := r.checkLink(ctx, b); errors.Is(err, ErrUnreadable) {
+			return err
+		} else if err != nil {
 			return r.incomplete(ctx, h-1, err)
 		}
 		if !to.includes(h, b.Block.Header.TimeMs) {
@@ -140,17 +146,15 @@ func (r *Restore) replay(ctx context.Context, im *archive.Importer, scratch *blo
 }
 
 // checkLink returns an error unless b, which may be nil, is the only signed successor of the last restored block.
-func (r *Restore) checkLink(b *savedBlock) error {
-	switch h := r.state.Height() + 1; {
-	case b == nil || b.Block.Header.Height != h:
+func (r *Restore) checkLink(ctx context.Context, b *savedBlock) error {
+	h := r.state.Height() + 1
+	if b == nil || b.Block.Header.Height != h {
 		return fmt.Errorf("the store contains no valid copy of block %d", h)
-	case b.rival != "":
-		return fmt.Errorf("the chain forks: %s and %s contain different signed blocks at height %d", b.file, b.rival, h)
-	case b.Block.Header.Parent != r.Block.Hash():
-		return fmt.Errorf("the chain forks: block %d in %s does not link to block %d, so either may be forged", h,
-			b.file, h-1)
 	}
-	return nil
+	if err := r.checkUnique(ctx, b); err != nil || b.Block.Header.Parent == r.Block.Hash() {
+		return err
+	}
+	return fmt.Errorf("%w: block %d in %s does not link to block %d, so either may be forged", errFork, h, b.file, h-1)
 }
 
 // execute replays one block, and verifies its state root.

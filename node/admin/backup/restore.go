@@ -210,8 +210,14 @@ func (r *Restore) openBase(ctx context.Context) error {
 			case err != nil:
 				return r.survey.otherStates(file.name, to, err)
 			case to.includes(file.height, state.Block.Header.TimeMs):
-				r.Base, r.sources = state, r.sources[:i+1]
-				return nil
+				onChain, err := r.isOnChain(ctx, state)
+				if err != nil {
+					return errors.Join(r.survey.otherStates(file.name, to, err), state.Close())
+				}
+				if onChain {
+					r.Base, r.sources = state, r.sources[:i+1]
+					return nil
+				}
 			}
 			_ = state.Close() // the file is read-only, so a close error does not matter
 		}
@@ -221,6 +227,32 @@ func (r *Restore) openBase(ctx context.Context) error {
 	}
 	return errors.New("no saved state is old enough to start from: if the backup key has been replaced since then, " +
 		"pass the previous key to --old-key")
+}
+
+// isOnChain compares a state with the saved block at its height, because a replay that stops early may never reach a
+// block that exposes a forged state. It returns false if a recovery has replaced the state's block.
+func (r *Restore) isOnChain(ctx context.Context, state *State) (bool, error) {
+	if !r.opts.To.isSet() && sameCluster(state.Name, r.sources[0].prefix) {
+		return true, nil
+	}
+	h := state.Block.Header.Height
+	blocks, err := r.newBlockReader(ctx, h-1)
+	if err != nil {
+		return false, err
+	}
+	b, err := blocks.next(ctx)
+	if err != nil || b == nil || b.Block.Header.Height != h {
+		return true, err
+	}
+	same := b.Block.Hash() == state.Block.Hash()
+	switch {
+	case same:
+	case formedIn(b.file) > formedIn(state.Name):
+		b.replaced = state.Name
+	default:
+		b.rival = state.Name
+	}
+	return same, r.checkUnique(ctx, b)
 }
 
 // collectKeys sets the processor keys of the restored nodes. It omits the keys of undone rotations, and the keys that

@@ -127,7 +127,7 @@ func TestReplayDetectsAReplacedSegment(t *testing.T) {
 	c := savedAtTwo(t)
 	c.fork("attacker").saveBlocks(3, 4)
 	c.saveBlocks(5, 6)
-	c.wantRefused(toLast, "block 5", "does not link")
+	c.wantRefused(toLast, "block 5", "does not link", "may keep forged blocks")
 }
 
 func TestBogusSegmentsHideNothing(t *testing.T) {
@@ -173,6 +173,52 @@ func TestStolenKeyCannotExtendTheChain(t *testing.T) {
 			c.wantRefused(forceKey(toHeight(5)), "no valid copy of block 3")
 		})
 	}
+}
+
+// The attacker can only add files, and signs heights for which the stolen key was valid.
+func TestOldKeyCannotForgeTheTarget(t *testing.T) {
+	const laterCluster = 100
+	for name, forge := range map[string]func(attacker *testChain) string{
+		"state": (*testChain).saveState,
+		"state in the later prefix": func(attacker *testChain) string {
+			attacker.formed = laterCluster
+			return attacker.saveState()
+		},
+		"blocks in the later prefix": func(attacker *testChain) string {
+			attacker.formed = laterCluster
+			return attacker.saveBlocks(3, 6)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			first := savedAtTwo(t)
+			attacker := first.fork("attacker")
+			first.saveBlocks(3, 6)
+			second := first.recovered(laterCluster)
+			second.saveBlocks(7, 8)
+			second.saveState()
+			attacker.growTo(4)
+			forged := forge(attacker)
+			second.wantRefused(toHeight(4), "the chain forks", forged)
+			second.wantRestored(toLast, 8)
+			must(t, first.store.Delete(t.Context(), forged))
+			second.wantRestored(toHeight(4), 4)
+		})
+	}
+}
+
+// A recovered cluster may sign blocks before its key rotation, such as the block that activates an upgrade.
+func TestReplacedBlocksStayUndone(t *testing.T) {
+	first := savedAtTwo(t)
+	survivor := first.fork("node2")
+	first.saveBlocks(3, 4)
+	first.saveState()
+	survivor.growTo(4)
+	second := survivor.recovered(100)
+	second.saveBlocks(3, 6)
+	for h := block.Height(3); h <= 6; h++ {
+		second.wantRestored(toHeight(h), h)
+	}
+	second.wantRestored(toLast, 6)
 }
 
 func TestRevocationThatNoStateContains(t *testing.T) {
