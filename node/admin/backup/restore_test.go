@@ -338,6 +338,13 @@ func TestUndoneBlocksStayUndone(t *testing.T) {
 	// Bringing the blocks back undoes the second cluster, although its chain is shorter.
 	must(t, MarkUndone(t.Context(), first.store, first.wantRestored(RestoreOptions{AcceptUndone: true}, 9).Origin.Rollback))
 	second.wantRefused(toLast, ErrUndone.Error(), "--to 4")
+
+	// The blocks now belong to a third cluster, which can go back to any of them.
+	must(t, MarkUndone(t.Context(), first.store, rollback))
+	third := first.recovered(200)
+	third.saveState()
+	must(t, MarkUndone(t.Context(), first.store, third.wantRestored(toHeight(7), 7).Origin.Rollback))
+	third.wantRefused(toHeight(8), ErrUndone.Error(), "--to 7")
 }
 
 func TestUndoneBlocksFillNoGap(t *testing.T) {

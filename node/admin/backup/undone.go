@@ -47,9 +47,12 @@ func MarkUndone(ctx context.Context, store Store, rollback *recovery.Rollback) e
 // none has. It returns ErrUndone if the restore has reached that height without the operator's consent.
 func (r *Restore) checkUndone(ctx context.Context) (block.Height, error) {
 	s, own := r.survey, r.state.Signers()
+	// Only what happened after the selected cluster counts, because that cluster may have brought undone blocks back.
+	// Its keys must confirm the term in its prefix, since anyone can copy files to a new prefix.
+	selected := max(own.Newest().Formed, min(formedIn(r.sources[0].prefix), r.signers.Newest().Formed))
 	from, evidence := block.Height(math.MaxUint64), ""
 	for _, prefix := range s.prefixesFor(r.opts.Key) {
-		if formedIn(prefix) != own.Newest().Formed {
+		if formedIn(prefix) != selected {
 			continue
 		}
 		h, err := markedUndone(ctx, s.store, prefix)
@@ -62,7 +65,7 @@ func (r *Restore) checkUndone(ctx context.Context) (block.Height, error) {
 	}
 	for _, h := range s.heads {
 		other, err := h.signers(own)
-		if err != nil || other.Newest().Formed <= own.Newest().Formed {
+		if err != nil || other.Newest().Formed <= selected {
 			continue
 		}
 		if fork := forkHeight(own, other); fork < from {
