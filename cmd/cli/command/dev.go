@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -99,8 +100,8 @@ func (p *Program) devBanner(root *cobra.Command, c dev.Chain, version, keptDir s
 
 // invocation returns the shell words with which the user can run this program again.
 func invocation() string {
-	// `go run` builds into a directory named go-build. The package may be elsewhere than in the current directory.
-	if strings.Contains(os.Args[0], string(filepath.Separator)+"go-build") {
+	// `go run` executes a binary in its temporary directory or in the build cache.
+	if regexp.MustCompile(`/go-build\d+/|/[0-9a-f]{64}-d/`).MatchString(os.Args[0]) {
 		if info, ok := debug.ReadBuildInfo(); ok && info.Path != "command-line-arguments" {
 			rest, inModule := strings.CutPrefix(info.Path, info.Main.Path)
 			if _, err := os.Stat("go.mod"); err == nil && inModule {
