@@ -36,7 +36,8 @@ const maxUnmoved = 2000
 //
 // The migration is named after the new Map. It starts when the chain upgrades to the first version that lists the Map,
 // and never runs on a chain that started with such a version. Each step is a scheduled message that moves up to 250
-// entries, and client transactions run between the steps. The last step emits [EventMigrated].
+// entries, and client transactions run between the steps. The last step emits [EventMigrated]. If a rollback puts the
+// old Map back in use, the next upgrade to a version that lists the MovedMap runs the migration again.
 //
 // Migrations run one at a time, in the order given to Uses. If an entry cannot be converted, its step has no effect
 // and is postponed (see [EventDuePostponed]). The chain keeps running, and a later version can fix the conversion. The

@@ -126,6 +126,35 @@ func TestMapProofsThroughMigration(t *testing.T) {
 	}
 }
 
+// After a rollback, the second attempt at an upgrade must move the entries again. A node could otherwise prove that
+// they are absent.
+func TestMigrationRunsAgainAfterRollback(t *testing.T) {
+	moved := func(to string, from *Map[int, string]) *Map[int, string] {
+		return MovedMap(to, from, func(k int, v string) (int, string) { return k, v }, nil)
+	}
+	first := NewMap[int, string]("first")
+	second, back := moved("second", first), moved("first", NewMap[int, string]("second"))
+	l := newTimedChain(t, newSchedulerApp("a", itemMaps{old: first}.fills(), Uses(first)),
+		newSchedulerApp("b", Uses(second)), newSchedulerApp("c", Uses(back)), newSchedulerApp("d", Uses(second)))
+	l.send(fill{0, 1})
+	for i, m := range []*Map[int, string]{second, back, second} {
+		version := "bcd"[i : i+1]
+		_, err := l.leader.TryMigrate(t.Context(), l.state, version)
+		must(t, err)
+		if fault := l.upgrade(version); fault != nil {
+			t.Fatal(fault)
+		}
+		if l.state.Migration() != nil {
+			l.after(StepPause)
+		}
+		p, err := l.state.proveMapKey("diary", m.name, m.key.encode(m.prefix, 0))
+		must(t, err)
+		if e, err := p.Verify(l.state.Root(), m.name, "0"); err != nil || e.Value == nil {
+			t.Errorf("version %s: proved %s, %v, want the stored entry", version, e, err)
+		}
+	}
+}
+
 // Any key that can be parsed has a JSON form that identifies the same entry.
 func FuzzMapKey(f *testing.F) {
 	f.Add("key (string desc, int, bytes2)", `[{"hex":"ff00"},-1,"0aff"]`)

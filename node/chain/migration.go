@@ -102,8 +102,8 @@ func (ex *execution) migration() (*MigrationProgress, error) {
 	return p, nil
 }
 
-// markMigrations records all of this version's migrations as started, so that no later upgrade starts them again. It
-// also records the maps that they replace.
+// markMigrations records all of this version's migrations as started, and the maps that they replace. A later upgrade
+// reads both in needsMigration.
 func (o *overlay) markMigrations() error {
 	for _, m := range o.code.migrations {
 		if err := o.set([]byte(keyMigratedPrefix+m.name), []byte{}); err != nil {
@@ -130,11 +130,11 @@ func (ex *execution) beginMigrations() error {
 		}
 	}
 	for _, m := range ex.code.migrations {
-		_, begun, err := ex.overlay.get([]byte(keyMigratedPrefix + m.name))
+		needed, err := ex.needsMigration(m.name, p.Names)
 		if err != nil {
 			return err
 		}
-		if !begun {
+		if needed {
 			p.Names = append(p.Names, m.name)
 		}
 	}
@@ -142,6 +142,22 @@ func (ex *execution) beginMigrations() error {
 		return ex.overlay.markReplacedMaps()
 	}
 	return errors.Join(ex.overlay.markMigrations(), ex.scheduleStep(p))
+}
+
+// needsMigration reports whether the named migration must be added to those that are queued. A finished migration runs
+// again if its old Map is back in use, as after a rollback. Entries would otherwise stay in the old Map forever, and a
+// node could prove that they are absent from the new one.
+func (ex *execution) needsMigration(name string, queued []string) (bool, error) {
+	if slices.Contains(queued, name) {
+		return false, nil
+	}
+	old := ex.code.findMap(name).old.describe().name
+	_, begun, err := ex.overlay.get([]byte(keyMigratedPrefix + name))
+	if err != nil {
+		return false, err
+	}
+	_, replaced, err := ex.overlay.get([]byte(keyReplacedPrefix + old))
+	return !begun || !replaced || slices.Contains(queued, old), err
 }
 
 // trialTimer is the Timer used for migration steps during a trial. If the steps consumed a regular Timer, every
