@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/google/btree"
+
+	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
 // keyRange is the part of a range that an iteration has yet to visit: the keys with from <= key < to.
@@ -11,6 +13,10 @@ type keyRange struct {
 	from, to string
 	reverse  bool
 }
+
+// rangeBound truncates a bound of a range without changing how it compares with any stored key. A transaction pays for
+// its bounds once, but every seek copies them.
+func rangeBound(key []byte) string { return string(key[:min(len(key), merkle.MaxKeyBytes+1)]) }
 
 // skipPast removes key, and all keys that the iteration visits before it, from the range.
 func (r *keyRange) skipPast(key string) {
