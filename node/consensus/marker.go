@@ -166,6 +166,9 @@ func (m *Marker) store(content string) error {
 		return blockstore.ReplaceFile(m.disk, m.path, content)
 	}
 	f, err := m.disk.OpenReadWrite(m.path, "marker")
+	if errors.Is(err, os.ErrPermission) { // for example, root has copied the file into the service's directory
+		return blockstore.ReplaceFile(m.disk, m.path, content)
+	}
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -107,6 +109,26 @@ func TestMarkerIsUpdatedInPlace(t *testing.T) {
 	}
 	if !os.SameFile(files[0], files[1]) {
 		t.Error("the update created a new file")
+	}
+}
+
+// foreignFiles is a file system whose existing files belong to another user.
+type foreignFiles struct{ vfs.FS }
+
+func (foreignFiles) OpenReadWrite(string, vfs.DiskWriteCategory, ...vfs.OpenOption) (vfs.File, error) {
+	return nil, os.ErrPermission
+}
+
+func TestMarkerOfAnotherUserIsReplaced(t *testing.T) {
+	m := NewMarker(foreignFiles{blockstore.Disk()}, t.TempDir(), "node1", "test")
+	for boot := range uint64(2) {
+		mark := core.HighWaterMark{ID: "node1", Inc: core.Inc{1}, Boot: boot + 1, Cfg: oneMember().Version}
+		if err := m.Write(mark); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := m.Recorded(); err != nil || got != mark {
+			t.Fatalf("recorded %+v, want %+v: %v", got, mark, err)
+		}
 	}
 }
 
