@@ -424,7 +424,9 @@ func checkRestart(c *api.Cluster, id string) error {
 			return fmt.Errorf("it may not start again, because its data disk has %d MiB free and a start needs up "+
 				"to %d MiB: free some space first", m.FreeBytes>>20, restartBytes>>20)
 		}
-		if p, failing := Find(m.Problems, api.ReasonDiskFailing); failing {
+		// A damaged node must stop to be repaired, and its test writes also fail if its directory was deleted.
+		_, damaged := Find(m.Problems, api.ReasonDamaged)
+		if p, failing := Find(m.Problems, api.ReasonDiskFailing); failing && !damaged {
 			return fmt.Errorf("it may not start again: %s", p.Text)
 		}
 	}

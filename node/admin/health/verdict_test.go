@@ -240,6 +240,16 @@ func TestMayNotStopWithoutRestart(t *testing.T) {
 	}
 }
 
+// The advice for a deleted data directory is to wait until the node may stop.
+func TestMayStopWithoutDataDirectory(t *testing.T) {
+	c := five()
+	ail(c, 2, api.ReasonDiskFailing)
+	ail(c, 2, api.ReasonDamaged)
+	if err := MayStop(c, "n3"); err != nil {
+		t.Error(err)
+	}
+}
+
 // A node whose probe write fails may still be acknowledging blocks, so it is not safe to stop.
 func TestMayNotStopWithFailingDisks(t *testing.T) {
 	c := five()
