@@ -42,8 +42,9 @@ func (c *Config) secret() bool {
 	return c.private || strings.HasPrefix(c.Index.Database, "postgres") || len(c.inlineSecrets()) > 0
 }
 
-// urlPassword matches a URL inside JSON, up to the end of a password in its user info or its query.
-var urlPassword = regexp.MustCompile(`://[^/"]*:[^/"]+@|://[^"]*[?&]\w*password=[^&"]+`)
+// urlPassword matches a URL inside JSON, up to the end of a password in its user info or its query. A database
+// password also matches if it contains an unescaped slash, as generated passwords often do.
+var urlPassword = regexp.MustCompile(`postgres\w*://[^/"]*:[^?"]+@|://[^/"]*:[^/"]+@|://[^"]*[?&]\w*password=[^&"]+`)
 
 // inlineSecrets maps the URLs in c that contain a password, or may contain an API key, to their config keys.
 func (c *Config) inlineSecrets() map[string]string {

@@ -90,6 +90,7 @@ func TestEditDoesNotExposePasswords(t *testing.T) {
 	t.Setenv("BATON_INDEX_DATABASE", "sqlite:index") // an override must not hide the value in the file
 	for _, pair := range [][2]string{
 		{"index.database", "postgres://me:hunter2@db/index"},
+		{"index.database", "postgres://me:hunter2/x@db/index"},
 		{"index.database", "postgresql://db/index?user=me&password=hunter2"},
 		{"app", `{"feed": "https://me:hunter2@feed"}`},
 	} {
