@@ -55,10 +55,17 @@ func TestUnknownOutcomeAdvice(t *testing.T) {
 			clitest.Reply(t, w, http.StatusOK, api.Account{})
 		}
 	})
-	clitest.MustHave(t, refused(t, "bridge", "resolve", "--api", url, "--rpc", d.rpc, "--key", d.key("listener")),
+	unknown := func(args ...string) string {
+		code, _, stderr := clitest.Run(t, batonProgram(), args...)
+		if code != 3 {
+			t.Errorf("baton %v: status %d, want 3", args, code)
+		}
+		return stderr
+	}
+	clitest.MustHave(t, unknown("bridge", "resolve", "--api", url, "--rpc", d.rpc, "--key", d.key("listener")),
 		"is unknown", "repeat the same command")
 	file := d.change("--deposits", "closed")
-	clitest.MustHave(t, refused(t, append(d.rotate(file), "--api", url, "--sender", d.payer)...),
+	clitest.MustHave(t, unknown(append(d.rotate(file), "--api", url, "--sender", d.payer)...),
 		"is unknown", "repeat the same command", "--changed "+file)
 }
 
