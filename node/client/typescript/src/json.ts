@@ -48,7 +48,7 @@ export function stringify(value: any): string {
   }
   if (value === null || typeof value !== 'object' || typeof value.toJSON === 'function')
     return JSON.stringify(value) ?? 'null';
-  if (Array.isArray(value)) return `[${value.map(stringify)}]`;
+  if (Array.isArray(value)) return `[${Array.from(value, stringify)}]`; // unlike map, this fills holes
   const fields = Object.entries(value).filter(([, field]) => field !== undefined);
   return `{${fields.map(([name, field]) => `${JSON.stringify(name)}:${stringify(field)}`)}}`;
 }

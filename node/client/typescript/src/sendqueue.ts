@@ -5,7 +5,7 @@
 // its nonce. Messages are signed again only if their transaction is dead. Likewise, if a copy of a transaction may
 // exist elsewhere, it is reported as rejected only once it is dead.
 import { encode, maxBatchBytes, maxBatchLength } from './batch.js';
-import { ApiError, RejectedError, UnavailableError, messageOf } from './errors.js';
+import { ApiError, RejectedError, UnavailableError, check, messageOf } from './errors.js';
 import { Call, Flight, because } from './flight.js';
 import { child, pause } from './http.js';
 import { RawJSON, stringify } from './json.js';
@@ -35,6 +35,20 @@ const deadlinePollMs = 20;
 
 /** Rejects a call before it is stored. No node would read its nonce, so its transaction could never be proven dead. */
 const unsendable = (reason: string) => new RejectedError(new ApiError(400, 'malformed', reason));
+
+/** Encodes the arguments of `send`. Any failure is a rejection, because a retry would fail in the same way. */
+function contentOf(messages: object[], maxHeight: Draft['max_height']): Call['content'] {
+  try {
+    check(messages.length > 0, 'a transaction needs a message');
+    if (maxHeight && !(/^\d+$/.test(stringify(maxHeight)) && maxHeight < 2 ** 64))
+      throw new Error(`maxHeight ${stringify(maxHeight)} is not an unsigned 64-bit integer`);
+    const encoded = Array.from(messages, (m) => new RawJSON(stringify(m)));
+    for (const [i, { text }] of encoded.entries()) check(text.startsWith('{'), `message ${i} is not an object`);
+    return { messages: encoded, max_height: maxHeight };
+  } catch (e) {
+    throw unsendable(messageOf(e));
+  }
+}
 
 /** A clock that is paused during signing, because a wallet may wait a long time for its user. */
 class Clock {
@@ -90,11 +104,8 @@ export class SendQueue {
   }
 
   async send(messages: object[], { maxHeight, hook, signal }: SendOptions): Promise<Receipt<any>> {
-    if (messages.length === 0) throw unsendable('a transaction needs a message');
-    if (maxHeight && !(/^\d+$/.test(stringify(maxHeight)) && maxHeight < 2 ** 64))
-      throw unsendable(`maxHeight ${stringify(maxHeight)} is not an unsigned 64-bit integer`);
     // Encode them now, because the caller may change the objects while the call waits.
-    const call = new Call({ messages: messages.map((m) => new RawJSON(stringify(m))), max_height: maxHeight }, hook);
+    const call = new Call(contentOf(messages, maxHeight), hook);
     this.#unsigned.push(call);
     return this.#wait(call, signal);
   }

@@ -228,6 +228,9 @@ test('a call that no node would read is rejected before it is stored', async (t)
   for (const [messages, maxHeight] of [[[]], [[{ type: 'x'.repeat(1 << 20) }]], [pay(1), 1.5], [pay(1), -1]]) {
     await assert.rejects(sender.send(messages, { hook, maxHeight }), { name: 'RejectedError', code: 'malformed' });
   }
+  for (const messages of [[{ price: NaN }], [{ price: 2 ** 53 }], [...pay(1), null], [, ...pay(1)]]) {
+    await assert.rejects(sender.send(messages, { hook }), { name: 'RejectedError', code: 'malformed' });
+  }
   await sender.send(pay(1), { maxHeight: 2n ** 64n - 1n });
 });
 

@@ -156,6 +156,7 @@ test('JSON keeps large integers', () => {
   assert.equal(stringify(value), text);
   assert.equal(sourceOf(value), text);
   for (const inexact of [2 ** 53, NaN]) assert.throws(() => stringify({ price: inexact }), RangeError);
+  assert.equal(stringify([1, , 2]), '[1,null,2]');
 });
 
 test('a key file is checked, and no error has its secret', async () => {
