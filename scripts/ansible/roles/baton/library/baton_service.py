@@ -39,7 +39,7 @@ class Service:
         """Reloads the node, and returns whether it also needs a restart."""
         status, own = read_status(self.module)
         if "id" not in status and not self.module.params["verify"]:
-            return UNVERIFIED.exists()  # otherwise the supervisor restarts a failed worker with the current config
+            return False  # the supervisor restarts a failed worker with the current config
         pending = own.get("pending_restart", [])
         if not self.module.check_mode:
             result = json.loads(self.run("baton", "reload", "--json"))
@@ -53,9 +53,11 @@ class Service:
         """Returns whether the node has never recovered from its last restart by the role.
 
         Such a node may be unable to reach the cluster, so it cannot ask whether it may stop. Any other running node
-        must ask, even if it is unhealthy, because it may hold data that exists nowhere else.
+        must ask, even if it is unhealthy, because it may hold data that exists nowhere else. That includes a node
+        that does not respond, whose data directory may have been deleted along with its admin socket.
         """
-        return UNVERIFIED.exists() and not self.succeeds("baton", "check", "--voter", self.id, "--wait", "10s")
+        return (UNVERIFIED.exists() and "id" in read_status(self.module)[0]
+                and not self.succeeds("baton", "check", "--voter", self.id, "--wait", "10s"))
 
     def start(self, running):
         self.actions.append("restarted" if running else "started")

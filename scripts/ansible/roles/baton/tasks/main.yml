@@ -138,6 +138,11 @@
   failed_when: false
   when: baton_node.responding and not ansible_check_mode
 
+- name: Report a node that still uses its old tokens
+  ansible.builtin.debug:
+    msg: "WARNING: {{ inventory_hostname }} accepts its old tokens until it reloads: {{ baton_reload.stderr }}"
+  when: baton_reload.rc | default(0) != 0
+
 - name: Write the Prometheus target file
   ansible.builtin.copy:
     content: "{{ [{'targets': baton_machines.values() | map(attribute='api') | sort}] | to_nice_json }}\n"
