@@ -211,7 +211,7 @@ func TestTransferOutcomes(t *testing.T) {
 		"refused request":       {badToken, "", "not_sent", 1, []string{"bad_token"}},
 		"refused resend":        {badToken, "--nonce 7 --salt x", "unknown", 3, []string{"bad_token"}},
 		"no leader": {
-			noLeader, "--nonce 7 --timeout 2s", "not_sent", 1, []string{"no node accepted the request", "no_leader"},
+			noLeader, "--nonce 7 --timeout 2s", "unknown", 3, []string{"no node accepted the request", "no_leader"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -232,6 +232,20 @@ func TestTransferOutcomes(t *testing.T) {
 	}
 	url := closedURL()
 	clitest.MustHave(t, refused(t, args(url, "--timeout", "1s")...), url)
+}
+
+// cosign cannot know whether an earlier run has sent the file, so it must not claim that nothing was paid.
+func TestRefusedCosignHasUnknownOutcome(t *testing.T) {
+	node := &fakeNode{t: t, answer: refusal(t, http.StatusUnauthorized, api.CodeBadToken, "expired")}
+	url, saved := clitest.Serve(t, node.serve), t.TempDir()+"/tx.json"
+	key, _ := newKeyFile(t)
+	clitest.Run(t, batonProgram(), "tx", "transfer", "--api", url, "--key", key, "--to", receiver, "--amount", "5",
+		"--save", saved)
+	status, _, stderr := clitest.Run(t, batonProgram(), "tx", "cosign", saved, "--api", url, "--key", key, "--yes")
+	if status != statusUnknownOutcome {
+		t.Errorf("status %d: %s", status, stderr)
+	}
+	clitest.MustHave(t, stderr, "bad_token", "the same file")
 }
 
 // A chain without bridges rejects a withdrawal as an unknown message type. That would mean nothing to a user, so the

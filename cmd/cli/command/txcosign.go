@@ -69,7 +69,7 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 			}
 			receipt, err := c.Submit(ctx, signed)
 			if err != nil {
-				return tx.reportFailure(cmd, txFailure{Hash: signed.Hash()}, err)
+				return tx.reportFailure(cmd, txFailure{Hash: signed.Hash(), mayBeResend: true}, err)
 			}
 			return tx.printReceipt(cmd, receipt)
 		},

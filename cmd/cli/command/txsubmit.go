@@ -38,6 +38,8 @@ type txFailure struct {
 	Nonce   *uint64         `json:"nonce,omitempty"`
 	Salt    string          `json:"salt,omitempty"`
 	Error   api.ErrorDetail `json:"error"`
+
+	mayBeResend bool // an earlier run may have sent the same transaction
 }
 
 // send signs a transaction containing message, resends it until it is final, and prints the receipt.
@@ -84,7 +86,7 @@ func (f *TxFlags) Submit(cmd *cobra.Command, message json.RawMessage) (receipt c
 
 	var last txFailure
 	announce := func(hash block.Hash, nonce uint64, salt string) {
-		last = txFailure{Hash: hash, Nonce: &nonce, Salt: salt}
+		last.Hash, last.Nonce, last.Salt = hash, &nonce, salt
 		cmd.PrintErrf("sending: if the outcome is unknown, resend with %s (only the last flags printed count)\n",
 			last.resendFlags())
 	}
@@ -92,7 +94,7 @@ func (f *TxFlags) Submit(cmd *cobra.Command, message json.RawMessage) (receipt c
 		Nonce: f.nonce, Salt: f.salt, MaxHeight: block.Height(f.maxHeight), Messages: []json.RawMessage{message},
 	}
 	if ownNonce {
-		last = txFailure{Nonce: &f.nonce, Salt: f.salt}
+		last = txFailure{Nonce: &f.nonce, Salt: f.salt, mayBeResend: !f.dryRun && f.Save == ""}
 	} else if !f.dryRun && f.Save == "" {
 		receipt, err = c.NewSender(keys).WithMaxHeight(draft.MaxHeight).WithObserver(announce).Send(ctx, message)
 		return receipt, f.reportFailure(cmd, last, err)
@@ -164,7 +166,7 @@ func (f *TxFlags) reportFailure(cmd *cobra.Command, tx txFailure, err error) err
 		err = UnknownOutcomeError{fmt.Errorf("%w; check the balances, or search an export of the old blocks", err)}
 	case errors.Is(err, client.ErrUnknownOutcome), errors.Is(err, client.ErrEarlierAttempt),
 		// A resend that no node has examined says nothing about the first attempt.
-		f.salt != "" && !rejected && !f.dryRun && f.Save == "":
+		tx.mayBeResend && !rejected:
 		tx.Outcome = "unknown"
 		err = UnknownOutcomeError{fmt.Errorf("%w; repeat the command with %s to learn the outcome; even if the repeat "+
 			"is rejected, this attempt may still execute until its nonce is used", err, tx.resendFlags())}
