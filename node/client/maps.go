@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"reflect"
 	"strconv"
+	"strings"
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -128,7 +129,7 @@ func CheckMapEntry(e MapEntry) (MapEntry, error) {
 	proven, err := proof.Verify(p.Schema.Header.StateRoot, e.Map, string(e.Key))
 	switch {
 	case err != nil:
-		return bad(err.Error())
+		return bad(strings.TrimSuffix(err.Error(), ": "+api.ErrBadProof.Error())) // bad appends the same words
 	case e.Height != p.Schema.Header.Height:
 		return bad("the proof is for another height")
 	case e.Present != (proven.Value != nil) || !equalJSON(e.Value, proven.Value):
