@@ -168,7 +168,7 @@ func TestTransactionsNameTheGenesisBlock(t *testing.T) {
 			t.Errorf("for another chain: %d %+v", status, e)
 		}
 		none := chain.PublicKey{}
-		if status, e := c.post(0, c.transfer(0, 1, none, "1")); status != 400 ||
+		if status, e := c.post(0, c.transfer(0, 2, none, "1")); status != 400 ||
 			!strings.Contains(e.Message, "small order") {
 			t.Errorf("to the key of zeros: %d %+v", status, e)
 		}

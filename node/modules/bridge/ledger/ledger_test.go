@@ -433,21 +433,16 @@ func TestLargestSets(t *testing.T) {
 // A chain without bridges accepts neither bridge messages nor Ethereum wallets (PROTOCOL B12).
 func TestNoBridge(t *testing.T) {
 	e, s := newChain(t, plainGenesis())
-	w := newEVMWallet(1)
-	for want, message := range map[string]any{
-		`malformed: message 0: unknown type "withdraw"`: WithdrawMessage{
-			Bridge: "eth",
-			Amount: chain.NewAmount(1),
-		},
-		`malformed: message 0: unknown type "attest"`:  AttestMessage{Bridge: "eth"},
-		`malformed: message 0: unknown type "approve"`: ApproveMessage{Bridge: "eth"},
-		`malformed: message 0: unknown type "rotate"`:  RotateMessage{},
-		"bad_signature: the signature does not match public_key and this payload": json.RawMessage(
-			transferJSON(feeAccount, "1")),
-	} {
-		if _, err := e.Parse(w.send(t, 0, message)); err == nil || err.Error() != want {
+	for _, typ := range []string{"withdraw", "attest", "approve", "rotate"} {
+		want := `malformed: message 0: unknown type "` + typ + `"`
+		if _, err := e.Parse(newWallet(1).send(0, `{"type":"`+typ+`"}`)); err == nil || err.Error() != want {
 			t.Errorf("%v, want %s", err, want)
 		}
+	}
+	const want = "bad_signature: the signature does not match public_key and this payload"
+	transfer := newEVMWallet(1).send(t, 0, json.RawMessage(transferJSON(feeAccount, "1")))
+	if _, err := e.Parse(transfer); err == nil || err.Error() != want {
+		t.Errorf("%v, want %s", err, want)
 	}
 	if err := s.Map().Range([]byte(bridgePrefix), []byte("b0"), func(key, _ []byte) bool {
 		t.Errorf("entry %q", key)
