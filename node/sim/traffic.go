@@ -25,6 +25,9 @@ func newTraffic(o Options) (all []*traffic, fund map[string]uint64) {
 		if slices.ContainsFunc(recoveries, func(k faultKind) bool { return k.name == f.Kind }) {
 			count += 2
 		}
+		if f.Kind == "restore-all" { // a recovery may be followed by two restores
+			count++
+		}
 	}
 	fund = map[string]uint64{}
 	for i := range uint64(count) {
