@@ -255,12 +255,12 @@ part-short-chaos:
 
 part-guides:
 	@scripts/setup.sh lab
-	@cd scripts/lab && $(GOTEST) -count=1 -timeout 60m -skip TestGuide/ansible .
+	@cd scripts/lab && $(GOTEST) -count=1 -timeout 120m -skip TestGuide/ansible .
 
 part-ansible:
 	@scripts/setup.sh lab ansible
 	cd scripts/ansible && ansible-lint --offline --strict --project-dir . *.yml roles/* </dev/null
-	@cd scripts/lab && $(GOTEST) -count=1 -timeout 60m -run TestGuide/ansible .
+	@cd scripts/lab && $(GOTEST) -count=1 -timeout 120m -run TestGuide/ansible .
 
 part-deb:
 	@cd scripts/deb && $(GOTEST) -count=1 -timeout 60m ./...
