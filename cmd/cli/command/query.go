@@ -61,7 +61,7 @@ func newQueryCmd(p *Program) *cobra.Command {
 	flags := q.cmd.Flags()
 	flags.IntVar(&q.limit, "limit", 100, "entries per page, at most 1000")
 	flags.StringVar(&q.cursor, "cursor", "", "continue after the page that printed this cursor")
-	flags.BoolVar(&q.proof, "proof", false, "print the entry as JSON with a proof, for 'baton proof verify'")
+	flags.BoolVar(&q.proof, "proof", false, "print the entry as JSON with a proof, for the 'proof verify' command")
 	flags.BoolVar(&q.local, "local", false, "read the node's own state, which may be stale but needs no leader")
 	flags.BoolVar(&q.app, "app", false, "call the application's query even if a map has the same name")
 	nodes.Add(q.cmd, p, true, 15*time.Second)
