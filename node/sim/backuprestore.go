@@ -304,7 +304,7 @@ func (d *restoreScenario) importHistory(first *machine, saved block.Height) erro
 	}
 	var imported api.ImportedHistory
 	survey := backup.EmptySurvey(d.store)
-	for _, prefix := range slices.Backward(d.store.prefixes()) {
+	for _, prefix := range slices.Backward(d.store.prefixes(ctx)) {
 		var history bytes.Buffer
 		err := survey.WriteHistory(ctx, &history, prefix, d.store.key)
 		if err != nil || len(survey.Faults) > 0 {

@@ -27,8 +27,8 @@ import (
 
 // prefixes returns the prefixes in the store, oldest cluster first. The terms of all recoveries have the same number
 // of digits, so that is their alphabetical order.
-func (s *storage) prefixes() []string {
-	names, _ := s.List(context.Background(), "") // never fails
+func (s *storage) prefixes(ctx context.Context) []string {
+	names, _ := s.List(ctx, "") // never fails
 	return names
 }
 
@@ -56,7 +56,7 @@ func (s *storage) thinStates(rng *rand.Rand) block.Height {
 func (s *storage) savedChain(ctx context.Context, from block.Height) (blocks []*block.Block, _ error) {
 	byHash := map[block.Hash]*block.Block{}
 	var last *block.Block
-	for _, prefix := range s.prefixes() {
+	for _, prefix := range s.prefixes(ctx) {
 		var history bytes.Buffer
 		errWrite := backup.EmptySurvey(s).WriteHistory(ctx, &history, prefix, s.key)
 		last = nil
@@ -82,7 +82,7 @@ func (d *restoreScenario) restoreRandomPoint(ctx context.Context, w io.Writer) (
 	if err != nil {
 		return nil, err
 	}
-	o := backup.RestoreOptions{From: slices.Max(d.store.prefixes())}
+	o := backup.RestoreOptions{From: slices.Max(d.store.prefixes(ctx))}
 	want := d.rng.IntN(len(blocks))
 	switch header := blocks[want].Header; d.rng.IntN(3) {
 	case 0:
@@ -147,7 +147,7 @@ func (d *restoreScenario) markUndone(ctx context.Context, r *backup.Restore) err
 	if err := backup.MarkUndone(ctx, d.store, r.Origin.Rollback); err != nil || r.Block.Header.Height == r.LastSaved {
 		return err
 	}
-	o := backup.RestoreOptions{From: slices.Max(d.store.prefixes()), Trust: backup.Trust{AcceptRevoked: true}}
+	o := backup.RestoreOptions{From: slices.Max(d.store.prefixes(ctx)), Trust: backup.Trust{AcceptRevoked: true}}
 	if _, err := d.runRestore(ctx, o, io.Discard); !errors.Is(err, backup.ErrUndone) {
 		d.problem("F10: after a rollback to block %d, another restore returns %v", r.Block.Header.Height, err)
 	}

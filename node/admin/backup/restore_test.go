@@ -148,7 +148,7 @@ func TestOlderStateReplacesACorruptState(t *testing.T) {
 	c := savedAtTwo(t)
 	segment := c.saveBlocks(3, 5)
 	must(t, os.Truncate(c.store.path(c.saveState()), 300))
-	choice, ok := errors.AsType[*ChoiceError](c.wantRefused(toLast, "corrupt"))
+	choice, ok := errors.AsType[*ChoiceError](c.restoreError(toLast, "corrupt"))
 	if !ok {
 		t.Fatal("no other state is offered")
 	}
@@ -289,7 +289,7 @@ func TestReplayWithAnotherBinary(t *testing.T) {
 
 	wantOutdated := func(parts ...string) {
 		t.Helper()
-		err := c.wantRefused(binary(notebooks[1]), append(parts, "install the newer binary")...)
+		err := c.restoreError(binary(notebooks[1]), append(parts, "install the newer binary")...)
 		if _, offers := errors.AsType[*ChoiceError](err); offers || strings.Contains(err.Error(), "--to") {
 			t.Errorf("an outdated binary leads to an older state: %v", err)
 		}

@@ -228,7 +228,13 @@ func (c *testChain) wantRestored(o RestoreOptions, h block.Height) *Restore {
 }
 
 // wantRefused checks that a restore fails with an error that contains all of the given strings.
-func (c *testChain) wantRefused(o RestoreOptions, parts ...string) error {
+func (c *testChain) wantRefused(o RestoreOptions, parts ...string) {
+	c.t.Helper()
+	_ = c.restoreError(o, parts...)
+}
+
+// restoreError is like wantRefused, but also returns the error.
+func (c *testChain) restoreError(o RestoreOptions, parts ...string) error {
 	c.t.Helper()
 	_, err := c.restore(o, io.Discard)
 	if err == nil {
