@@ -59,7 +59,8 @@ func TestLargeAccountsCountAsWrites(t *testing.T) {
 	for n := range uint64(accounts) {
 		l.send(store{n, assets})
 	}
-	for paid, want := range map[uint64]int{10: 10, accounts: accounts + 2*assets*67/bytesPerAccess} {
+	const read, write = assets / holdingsPerAccess, assets * 67 / bytesPerAccess // 8 reads and 10 writes are free
+	for paid, want := range map[uint64]int{8: 8, 10: 10 + 2*read, accounts: accounts + 4*read + 2*write} {
 		parent := l.state
 		b, _ := l.after(0, l.tx(fill{0, paid}))
 		rec, err := l.leader.Record(parent, b)
