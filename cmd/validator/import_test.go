@@ -210,7 +210,7 @@ func TestImportFromChainRequiresRPC(t *testing.T) {
 	t.Parallel()
 	key := ed25519.GenPrivKey()
 	h, first := hostWithChain(t, key)
-	genesis := h.genesis(chain, 1, time.Now().Add(-time.Hour))
+	genesis := h.genesis(1, time.Now().Add(-time.Hour))
 	unused := filepath.Join(t.TempDir(), "priv_validator_state.json")
 	write(t, unused, `{"height": "0", "round": 0, "step": 0}`)
 	h.fails("Add --rpc", "import", "--from-chain")

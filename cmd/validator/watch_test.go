@@ -113,9 +113,9 @@ func (w *watchedHost) show(v *types.Vote) {
 	w.until("the block is read", func(s statusResponse) bool { return s.Chains[0].Watched == v.Height })
 }
 
-func (h *host) genesis(id string, height int64, at time.Time) string {
+func (h *host) genesis(height int64, at time.Time) string {
 	path := filepath.Join(h.t.TempDir(), "genesis.json")
-	write(h.t, path, fmt.Sprintf(`{"chain_id": %q, "initial_height": %d, "genesis_time": %q}`, id, height,
+	write(h.t, path, fmt.Sprintf(`{"chain_id": %q, "initial_height": %d, "genesis_time": %q}`, chain, height,
 		at.Format(time.RFC3339Nano)))
 	return path
 }
@@ -237,7 +237,7 @@ func TestForgetReportsVotesBeforeTheImport(t *testing.T) {
 	w := newWatchedHost(t)
 	w.own(8)
 	w.prints("stopped signing for", "export", "--out", t.TempDir())
-	w.prints("10000/0/0", "import", "--genesis", w.genesis(chain, 10_000, time.Now().Add(time.Hour)))
+	w.prints("10000/0/0", "import", "--genesis", w.genesis(10_000, time.Now().Add(time.Hour)))
 	if out, _ := w.do("status"); !strings.Contains(out, "last signed height 8,") {
 		t.Errorf("status: %s", out)
 	}
@@ -257,14 +257,14 @@ func TestTestnetBeginsAgain(t *testing.T) {
 	w.restart()
 	w.prints("now signing", "import", "--chain-id", "main", "--force", "--state", w.state(w.key, "main", 70))
 
-	next := w.genesis(chain, 1, time.Now().Add(time.Hour)) // the watcher must work even before this genesis time
+	next := w.genesis(1, time.Now().Add(time.Hour)) // the watcher must work even before this genesis time
 	w.fails("start over only for a testnet", "import", "--genesis", next)
 	w.fails("export it first", "forget", "--chain-id", chain)
 	w.prints("still signs for main with the same key", "export", "--chain-id", chain, "--out", t.TempDir())
 	w.fails("start over only for a testnet", "import", "--genesis", next)
 	w.prints("forgot chain", "forget", "--chain-id", chain)
 	w.fails("no usable RPC endpoint", "import", "--genesis", next, "--force", "--rpc", "http://127.0.0.1:1")
-	w.fails("Add --force", "import", "--genesis", w.genesis(chain, 1, time.Now()))
+	w.fails("Add --force", "import", "--genesis", w.genesis(1, time.Now()))
 	w.prints("above height/round/step 1/0/0", "import", "--genesis", next)
 	w.prints("nothing was changed", "import", "--genesis", next)
 	w.show(old)
