@@ -138,6 +138,11 @@ func TestTransactionsNameTheGenesisBlock(t *testing.T) {
 		if status, e := c.post(0, unbound); status != 200 {
 			t.Errorf("not required: %d %+v", status, e)
 		}
+		none := chain.PublicKey{}
+		if status, e := c.post(0, c.transfer(0, 1, none, "1")); status != 400 ||
+			!strings.Contains(e.Message, "small order") {
+			t.Errorf("to the key of zeros: %d %+v", status, e)
+		}
 		c.stop(0)
 		c.cfgs[0].API.RequireGenesis = true
 		c.startAll()
@@ -166,11 +171,6 @@ func TestTransactionsNameTheGenesisBlock(t *testing.T) {
 		}
 		if status, e := c.post(0, tx); status != 400 || e.Code != api.CodeWrongChain {
 			t.Errorf("for another chain: %d %+v", status, e)
-		}
-		none := chain.PublicKey{}
-		if status, e := c.post(0, c.transfer(0, 2, none, "1")); status != 400 ||
-			!strings.Contains(e.Message, "small order") {
-			t.Errorf("to the key of zeros: %d %+v", status, e)
 		}
 		forged := &block.Tx{Signature: block.Signature{0: 1}}
 		for i := 0; forged.Payload == nil || !forged.Verify(none[:]); i++ {
