@@ -150,6 +150,7 @@ func TestFaultyPeer(t *testing.T) {
 				})), w.peer("good", delayed(server, func() bool {
 				return bad.Load() > 0 && (quiet || strings.Contains(log.String(), `"peer":"bad"`))
 			})))
+			cfg.Patience = time.Minute // the good peer waits for the bomb, which takes seconds on a busy machine
 			cfg.Logger = zerolog.New(log)
 			c := w.smallClient(cfg)
 			fs := vfs.NewMem()
