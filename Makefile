@@ -7,7 +7,7 @@ SHELL       := /bin/bash
 GO       ?= go
 MODULE   := github.com/baton-ha/baton
 VERSION  ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-LDFLAGS  := -s -w -X $(MODULE)/cmd/cli/command.version=$(VERSION)
+LDFLAGS  := -s -w -X $(MODULE)/node/internal/cli/command.version=$(VERSION)
 LINT     := $(GO) tool -modfile=scripts/lint/go.mod golangci-lint
 LINTARGS := --config scripts/lint/golangci.yml
 
@@ -30,11 +30,11 @@ CORES  = $(shell getconf _NPROCESSORS_ONLN)
 GOTEST = $(CURDIR)/scripts/gotest.sh -vet=off -timeout 20m -p $(shell echo $$((2 * $(CORES))))
 # $(call except,PATTERNS) lists all packages except those that match the patterns. Go starts the tests in this order, so
 # SLOWEST comes first: those tests mostly wait, and would otherwise leave the CPU idle at the end.
-SLOWEST := ./raftify/driver ./cmd/cli/command ./scripts/doctest ./raftify/example ./scripts/monitoring
+SLOWEST := ./raftify/driver ./node/internal/cli/command ./node/internal/e2e/doctest ./raftify/example ./scripts/monitoring
 except   = $(filter-out $(1),$(patsubst $(MODULE)/%,./%,$(shell $(GO) list -e -find $(SLOWEST) ./...)))
 # PKG selects the packages for `make test` and `make flake`. The default omits CIPKGS, which are slow to build and are
 # left to .ci/run: the full-node simulator, the election search, the examples and most tools.
-CIPKGS := ./node/sim ./raftify/raftifytest/explore ./cmd/baton ./cmd/example% \
+CIPKGS := ./node/internal/sim ./raftify/internal/explore ./cmd/baton ./cmd/example% \
 	./scripts ./scripts/compat ./scripts/longtests ./scripts/monitoring ./scripts/systemd
 PKG    ?= $(call except,$(CIPKGS))
 # FAULTS lists the packages that contain mutation tests. MUTANTS contains the flags that build them with the overlay
@@ -70,7 +70,7 @@ lint: ## run the linters
 	rm -rf bin/_lint && mkdir -p bin/_lint/scripts
 	cp -R go.mod go.sum blockstore cmd config node raftify bin/_lint && cp -R scripts/lint bin/_lint/scripts
 	$(GO) run ./scripts/mutants bin/_lint
-	cd bin/_lint && $(LINT) run $(LINTARGS) --disable lll --build-tags $(TAGS),faults $(FAULTS) ./cmd/cli/command
+	cd bin/_lint && $(LINT) run $(LINTARGS) --disable lll --build-tags $(TAGS),faults $(FAULTS) ./node/internal/cli/command
 	rm -rf bin/_lint
 
 fmt: ## format the code as the linters require
@@ -117,20 +117,20 @@ mutation-test: mutants ## disable protocol rules one at a time, and check that t
 	@cd cmd/validator && $(GOTEST) -run Mutation ./signstate
 
 # .ci/run runs sim-test at the lowest priority, so its tests must not depend on real time, and may take much longer.
-SIMPKGS := ./node/sim/protocol ./raftify/raftifytest ./raftify/raftifytest/explore
+SIMPKGS := ./node/internal/sim/protocol ./raftify/raftifytest ./raftify/internal/explore
 sim-test: GOTEST += -timeout 60m
 sim-test: ## run the simulators with fixed seeds, and the exhaustive election search
 	@$(GOTEST) $(SIMPKGS)
-	@$(GOTEST) ./node/sim -seeds 1-40
-	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -operator -seeds 1-40
-	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -attacker -seeds 1-20
-	@$(GOTEST) -run '^TestSimulation$$' ./node/sim -dated -seeds 1-20
+	@$(GOTEST) ./node/internal/sim -seeds 1-40
+	@$(GOTEST) -run '^TestSimulation$$' ./node/internal/sim -operator -seeds 1-40
+	@$(GOTEST) -run '^TestSimulation$$' ./node/internal/sim -attacker -seeds 1-20
+	@$(GOTEST) -run '^TestSimulation$$' ./node/internal/sim -dated -seeds 1-20
 
 # RECORD runs the election and replication code in the simulator, and writes a trace of each run for
 # scripts/proof/replay.js to check against the specification. prove generates its own overlay, because .ci/run may run
 # mutation-test at the same time.
 PROOF  := $(CURDIR)/bin/_proof
-RECORD  = $(GO) test -vet=off -count=1 -timeout 60m ./node/sim/protocol
+RECORD  = $(GO) test -vet=off -count=1 -timeout 60m ./node/internal/sim/protocol
 prove: ## check the proof of the specification, and replay simulated runs against it (see scripts/proof)
 	@scripts/setup.sh proof
 	@rm -rf '$(PROOF)'
@@ -152,16 +152,16 @@ sim: ## run the simulators with today's seeds (SIMS=election, SEEDS=FROM-TO, COU
 	@GO="$(GO)" scripts/sim.sh
 
 sim-failover: ## measure the longest client wait across 1,000 simulated faults
-	$(GO) test -timeout 0 -count=1 -run '^Test(FailoverOf|NoStorm)' -v ./node/sim -faults 100
+	$(GO) test -timeout 0 -count=1 -run '^Test(FailoverOf|NoStorm)' -v ./node/internal/sim -faults 100
 
 explore: ## visit every state of a bounded three-node election (TESTFLAGS=-deep takes hours and gigabytes of memory)
-	$(GO) test -timeout 0 -count=1 -run '^TestExplore$$' -v ./raftify/raftifytest/explore $(TESTFLAGS)
+	$(GO) test -timeout 0 -count=1 -run '^TestExplore$$' -v ./raftify/internal/explore $(TESTFLAGS)
 
 # These tests are CPU-bound under the race detector. Running more than one package per core would starve the tests that
 # start real clusters.
 long-race: ## run the long tests under the race detector
 	@scripts/setup.sh race tools
-	@$(RACETEST) -count=1 -timeout 60m -p $(CORES) $(LONGPKGS) $(SIMPKGS) ./node/sim
+	@$(RACETEST) -count=1 -timeout 60m -p $(CORES) $(LONGPKGS) $(SIMPKGS) ./node/internal/sim
 
 FUZZTIME ?= 30s
 fuzz: ## run every fuzz target (FUZZTIME=30s per target)
@@ -202,7 +202,7 @@ bench-validator: ## compare signing latency with etcd, horcrux and a key file (B
 
 # The Solidity compiler is bundled in the solc npm package, so the output is identical on every machine.
 contract: ## compile the bridge contract; needs npm (SOLCFLAGS=--check only verifies the committed output)
-	cd node/modules/bridge/evm/contract && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && node build.cjs $(SOLCFLAGS)
+	cd node/internal/modules/bridge/evm/contract && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && node build.cjs $(SOLCFLAGS)
 
 market-page: market-build ## rebuild the market page after changing market.ts or the TypeScript client; needs npm
 	scripts/page-test/run.sh market-page
@@ -227,8 +227,8 @@ clean: ## remove build output and clear the test cache
 # The remaining steps of .ci/run, which `make help` does not list.
 
 # The race detector has nothing to find in SERIALPKGS, whose code is single-threaded. `make test` covers them.
-SERIALPKGS := ./raftify/core ./raftify/raftifytest ./node/consensus/replication ./node/sim/protocol \
-	./scripts/doctest ./scripts/mutants
+SERIALPKGS := ./raftify/core ./raftify/raftifytest ./node/internal/consensus/replication ./node/internal/sim/protocol \
+	./node/internal/e2e/doctest ./scripts/mutants
 # UNINSTRUMENTED lists dependencies that only compute, and that the race detector would slow down the most. Never add a
 # package that synchronizes our goroutines: the detector would miss its atomic operations and report false races.
 UNINSTRUMENTED := $(addprefix crypto/internal/fips140/,edwards25519/... nistec/... mlkem sha3) \
@@ -240,7 +240,7 @@ part-race:
 		-short $(call except,$(SERIALPKGS))
 
 # LONGPKGS lists the packages whose tests -short skips or shortens, except for the packages that sim-test covers.
-LONGPKGS = $(shell for dir in $(call except,$(SIMPKGS) ./node/sim); do \
+LONGPKGS = $(shell for dir in $(call except,$(SIMPKGS) ./node/internal/sim); do \
 	if grep -qs 'testing\.Short()' $$dir/*_test.go; then echo $$dir; fi; done)
 part-long:
 	@scripts/setup.sh tools
@@ -266,11 +266,11 @@ part-deb:
 	@cd scripts/deb && $(GOTEST) -count=1 -timeout 60m ./...
 
 part-s3:
-	@cd node/modules/s3/s3test && $(GOTEST) -count=1 ./...
+	@cd node/internal/modules/s3/s3test && $(GOTEST) -count=1 ./...
 
 part-evm:
 	@scripts/setup.sh npm
-	@cd node/modules/bridge/evmtest && $(GOTEST) -count=1 ./...
+	@cd node/internal/modules/bridge/evmtest && $(GOTEST) -count=1 ./...
 
 part-validator:
 	@scripts/setup.sh systemd
@@ -302,7 +302,7 @@ part-replay:
 # Helper binaries that other targets depend on.
 
 market-build:
-	$(GO) build -o bin/market ./cmd/example/market
+	$(GO) build -o bin/market ./node/internal/modules/demo/market
 
 payer-build:
 	$(GO) build -o bin/payer ./cmd/example/payer

@@ -37,7 +37,7 @@ type Batch struct {
 	// Truncating the chain deletes the results along with their blocks. Events are retained as long as receipts. A
 	// write set is retained until there are two checkpoints at or above its height.
 	Results []block.Result
-	// Recovery is the opaque state of package node/admin/recovery.
+	// Recovery is the opaque state of package node/internal/recovery.
 	Recovery []byte
 	// Recertify, if not zero, replaces the commit certificates of all currently committed blocks with certificates for
 	// this term. It is used by the first member of a recovered cluster, whose blocks have no certificates, or

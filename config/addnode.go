@@ -11,7 +11,7 @@ import (
 	"strconv"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/config/settings"
 )
 
 // NewNode describes a node for which [Program.Join] should write files.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/config/settings"
 )
 
 func joinOne(like string, n NewNode, replace bool) (JoinResult, error) {

@@ -12,7 +12,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/config/settings"
 )
 
 // Backup is the backup section, which configures `baton backup`.

@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
-	"github.com/baton-ha/baton/node/settings"
-	"github.com/baton-ha/baton/raftify/strictjson"
+	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
 // baton is the Program that the tests use.

@@ -21,7 +21,7 @@
 // Package strictjson rejects unknown keys, duplicate keys, wrong types and null. [Config.Validate] reports all
 // problems at once, each as a [settings.FieldError] with the full key, the invalid value and a description of the
 // valid values. It does not read any files. Durations are strings such as "150ms". The sections that a node's
-// components read directly are defined in package node/settings.
+// components read directly are defined in package config/settings.
 //
 // # Environment
 //

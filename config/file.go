@@ -14,8 +14,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/baton-ha/baton/raftify/shellquote"
-	"github.com/baton-ha/baton/raftify/strictjson"
+	"github.com/baton-ha/baton/config/shellquote"
+	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
 // Encode returns c as the content of a config.json. Every command that writes a config uses this format. It includes

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // Index is the index section, which configures an SQL database that indexes the chain. A node with the indexer role

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // ErrNotEmpty is returned by Init and Join if the output directory is not empty.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/client/keyfile"
-	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // maxKeyBytes is the maximum size of a key file.

@@ -18,13 +18,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/raftify/strictjson"
+	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
 const (
 	modulePath   = "github.com/baton-ha/baton/"
 	configPath   = modulePath + "config"
-	settingsPath = modulePath + "node/settings"
+	settingsPath = modulePath + "config/settings"
 )
 
 // A key that is parsed, validated and documented, but never read, silently does nothing. This test type-checks the
@@ -37,7 +37,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 	// These keys exist only so that a raftify.json can be pasted into the config.
 	withoutEffect := []string{"raftify.id", "raftify.encrypt"}
 
-	program := typeCheck(t, modulePath+"cmd/cli")
+	program := typeCheck(t, modulePath+"node/cli")
 	read := program.fieldsRead()
 	for key, field := range program.keyFields("", reflect.TypeFor[Config]()) {
 		switch exempt := slices.Contains(withoutEffect, key); {

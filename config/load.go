@@ -21,9 +21,9 @@ import (
 	"github.com/go-viper/mapstructure/v2"
 	"github.com/spf13/viper"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/settings"
-	"github.com/baton-ha/baton/raftify/strictjson"
+	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
 // Program describes a binary that runs nodes, such as baton itself or an application built on it.

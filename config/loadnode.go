@@ -14,9 +14,9 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client/keyfile"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // Node holds a node's config together with the contents of all the files that the config refers to. For a replica,

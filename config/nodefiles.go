@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/config/settings"
 )
 
 // Standard file paths inside a new processor's directory.

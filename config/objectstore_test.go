@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/config/settings"
 )
 
 func TestObjectStoreIsChecked(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/node/settings"
-	"github.com/baton-ha/baton/raftify/strictjson"
+	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
 const referenceHead = `<!-- Generated from the fields of package config: go test ./config -update. Do not edit. -->
@@ -42,7 +42,7 @@ variable that does not match any key.
 
 // The reference page documents every key. With -update, the test regenerates the page.
 func TestReference(t *testing.T) {
-	r := reference{t: t, comments: fieldComments(t, ".", "../node/settings")}
+	r := reference{t: t, comments: fieldComments(t, ".", "settings")}
 	r.page.WriteString(strings.ReplaceAll(referenceHead, "'", "`"))
 	defaults := reflect.ValueOf(DefaultConfig())
 	var sections []reflect.StructField

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/baton-ha/baton/node/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
 
 const tenYears = 10 * 365 * 24 * time.Hour

@@ -1,6 +1,6 @@
 // Package node runs one processor of an app-chain, that is, one member of the cluster that builds and signs the chain.
 // While a processor is the leader, it executes signed transactions and builds blocks from them. Otherwise it follows
-// the leader. A block is signed only after a majority of the processors has stored it durably. Package cmd/cli runs a
+// the leader. A block is signed only after a majority of the processors has stored it durably. Package node/cli runs a
 // node with your own [chain.App], or with the built-in ledger.
 //
 // # Guarantees
@@ -16,8 +16,8 @@
 // releases. Everything else, including Node and Replica, may change in any release. docs/COMPATIBILITY.md lists the
 // other stable names, which are in these packages:
 //
-//	cmd/cli          Main, which turns an application into a complete binary
-//	cmd/cli/command  Main with a choice of modules: cmd/cli/index, s3 and demo
+//	node/cli          Main, which turns an application into a complete binary
+//	node/internal/cli/command  Main with a choice of modules: node/modules/index, s3 and demo
 //	node/chain       the API for applications
 //	node/apptest     test helpers for applications
 //	node/client      the HTTP API client, including the node/api and blockstore/block types in its signatures

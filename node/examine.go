@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/base"
+	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/raftify/core"
 )
 

@@ -22,7 +22,7 @@ func TestImportsRunDownwards(t *testing.T) {
 			depth[strings.TrimSuffix("node/"+name, "/node")] = i
 		}
 	}
-	if depth["node/consensus/replication"] == 0 {
+	if depth["node/internal/consensus/replication"] == 0 {
 		t.Fatal("ARCHITECTURE.md has no layers")
 	}
 	for path := range strings.FieldsSeq(goTool(t, "list", "./internal/...", "./admin/...")) {

@@ -14,10 +14,10 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/admin/health"
-	"github.com/baton-ha/baton/node/admin/history"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/history"
+	"github.com/baton-ha/baton/node/internal/sim/simulated"
 	"github.com/baton-ha/baton/raftify/core"
 )
 

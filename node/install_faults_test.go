@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // TestMutationLeaderGoesOnWithItsTransfer shows that, with the rule disabled, a node that is elected while it is

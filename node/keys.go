@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/recovery"
 )
 
 // KeyRing returns the settings of the node's processor keys, for [keyring.Open].

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/baton-ha/baton/node/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
 
 // samples returns the values of a gauge or counter of node i, keyed by the value of the metric's only label, if any.

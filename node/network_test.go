@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
 
 // everywhere changes all routes between the nodes.

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // TestPaceBlocksNobody uses very tight backpressure limits: a node may execute only one block ahead of its finalizer,

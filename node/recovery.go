@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/baton-ha/baton/node/admin/recovery"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/recovery"
 )
 
 // Recovery returns the configuration for package recovery. It fails if the genesis is invalid or the stored processor

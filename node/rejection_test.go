@@ -12,7 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
 
 // quickRejections starts a cluster with short timeouts: a leader waits only briefly for a missing nonce, and origins

@@ -5,7 +5,7 @@ package node
 import (
 	"testing"
 
-	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
 
 // TestMutationSignsOnlyAfterTakeover shows that, with the rule disabled, a takeover deadlocks: the new leader's

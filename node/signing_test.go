@@ -11,9 +11,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/admin/archive"
-	"github.com/baton-ha/baton/node/admin/recovery"
+	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/recovery"
 )
 
 // finals returns the final blocks of node i, from block 0 to block top, as soon as it serves them.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
 
 // observedCluster starts three nodes with separate disks and logs. The leader is node1.

@@ -13,9 +13,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/consensus/replication"
-	"github.com/baton-ha/baton/node/consensus/trace"
-	"github.com/baton-ha/baton/node/sim/protocol"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/consensus/trace"
+	"github.com/baton-ha/baton/node/internal/sim/protocol"
 	"github.com/baton-ha/baton/raftify/core"
 )
 

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/health"
 )
 
 // UpgradeStatus implements server.AdminBackend.

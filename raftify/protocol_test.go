@@ -53,7 +53,7 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 				}
 			}
 		case strings.HasPrefix(name, "Test"):
-			if test, _, _ := strings.Cut(name, "/"); !tests[test] { // scripts/doctest checks the names of schedules
+			if test, _, _ := strings.Cut(name, "/"); !tests[test] { // node/internal/e2e/doctest checks the names of schedules
 				wrong = append(wrong, "no test "+name)
 			}
 		case file != "" && !inFile[name]:
@@ -68,8 +68,8 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 func TestProtocolNamesExist(t *testing.T) {
 	var text []byte
 	for _, directory := range []string{
-		"raftify", "node/chain", "node/modules/bridge", "node/admin/recovery",
-		"node/consensus/keyring",
+		"raftify", "node/chain", "node/internal/modules/bridge", "node/internal/recovery",
+		"node/internal/consensus/keyring",
 	} {
 		document, err := os.ReadFile(filepath.Join(repository, directory, "PROTOCOL.md"))
 		if err != nil {

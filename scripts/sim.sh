@@ -27,14 +27,14 @@ simulate_nodes() {
 	if [[ ${SIMFLAGS:-} == *-break* ]]; then # add the switches that disable protocol rules
 		"$go" run ./scripts/mutants bin/_virtual bin/_virtual/overlay.json || return
 	fi
-	simulate "$1" -overlay bin/_virtual/overlay.json ./node/sim -patched "${@:2}"
+	simulate "$1" -overlay bin/_virtual/overlay.json ./node/internal/sim -patched "${@:2}"
 }
 
 failed=''
 for sim in ${SIMS:-$all}; do
 	case $sim in
 	election) simulate 30000 ./raftify/raftifytest -run '^TestSeeds$' ;;
-	protocol) simulate 10000 ./node/sim/protocol -run '^TestSimulation$' ;;
+	protocol) simulate 10000 ./node/internal/sim/protocol -run '^TestSimulation$' ;;
 	nodes) simulate_nodes 300 -run '^Test(SameCourse|Simulation)$' -for 35s ;;
 	operator | attacker | dated) simulate_nodes 100 -run '^TestSimulation$' "-$sim" ;;
 	*) echo "sim: unknown simulator $sim: want one of $all" >&2 && false ;;

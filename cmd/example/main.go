@@ -2,10 +2,10 @@
 package main
 
 import (
-	"github.com/baton-ha/baton/cmd/cli"
-	"github.com/baton-ha/baton/cmd/cli/command"
-	"github.com/baton-ha/baton/cmd/cli/demo"
 	"github.com/baton-ha/baton/cmd/example/shop"
+	"github.com/baton-ha/baton/node/cli"
+	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/modules/demo"
 )
 
 // main adds the demo command to the standard modules. Your own binary needs only cli.Main("shop", shop.New()).

@@ -12,8 +12,8 @@ import (
 
 	"github.com/cometbft/cometbft/crypto"
 
-	"github.com/baton-ha/baton/cmd/validator/signstate"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 const (

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/validator/signstate"
+	"github.com/baton-ha/baton/node/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 const (

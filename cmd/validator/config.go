@@ -17,10 +17,10 @@ import (
 	_ "github.com/cometbft/cometbft/crypto/encoding" // registers the types of keys for cmtjson
 	cmtjson "github.com/cometbft/cometbft/libs/json"
 
-	"github.com/baton-ha/baton/cmd/validator/signstate"
+	"github.com/baton-ha/baton/node/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
-	"github.com/baton-ha/baton/raftify/strictjson"
+	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
 // config is the configuration file of one machine. Relative paths are resolved against the file's directory.

@@ -16,10 +16,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/validator/signstate"
+	"github.com/baton-ha/baton/node/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
-	"github.com/baton-ha/baton/raftify/reachable"
+	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/cometbft/cometbft/libs/tempfile"
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/cmd/validator/signstate"
+	"github.com/baton-ha/baton/node/validator/internal/signstate"
 )
 
 // exporter implements the export command and holds its flags.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/cmd/validator/signstate"
-	"github.com/baton-ha/baton/raftify/shellquote"
+	"github.com/baton-ha/baton/config/shellquote"
+	"github.com/baton-ha/baton/node/validator/internal/signstate"
 )
 
 // importer implements the import command and holds its flags.

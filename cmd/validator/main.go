@@ -15,8 +15,8 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/cmd/internal/logqueue"
-	"github.com/baton-ha/baton/cmd/internal/terminal"
+	"github.com/baton-ha/baton/node/internal/cli/logqueue"
+	"github.com/baton-ha/baton/node/internal/cli/terminal"
 )
 
 // version is set by the linker.

@@ -16,8 +16,8 @@ import (
 	"github.com/cometbft/cometbft/libs/tempfile"
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/shellquote"
 )
 
 // minMachines is the smallest cluster that "member remove" may leave behind. With a single machine there would be only

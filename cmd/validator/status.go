@@ -13,11 +13,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/cmd/internal/terminal"
-	"github.com/baton-ha/baton/cmd/validator/signstate"
+	"github.com/baton-ha/baton/config/shellquote"
+	"github.com/baton-ha/baton/node/internal/cli/terminal"
+	"github.com/baton-ha/baton/node/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/shellquote"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // verdict summarizes the signer's health. It is also the exit code of the status command.

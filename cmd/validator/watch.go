@@ -9,8 +9,8 @@ import (
 	"github.com/cometbft/cometbft/types"
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/cmd/validator/signstate"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 const (

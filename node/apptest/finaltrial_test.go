@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/health"
 )
 
 // payingBank returns a version that accepts the payments of Cluster.watch, and does nothing with them.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/modules/index"
+	"github.com/baton-ha/baton/node/internal/modules/index"
 )
 
 // indexer indexes a test's blocks into a SQLite database. It buffers them until the chain has an application version

@@ -18,8 +18,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/sim"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/node/internal/sim"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // failure describes the first failure in a simulation run.

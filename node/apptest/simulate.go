@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/sim"
+	"github.com/baton-ha/baton/node/internal/sim"
 )
 
 // Simulation configures [Simulate]. All fields are optional.

@@ -26,7 +26,7 @@
 //		return ctx.Set([]byte("owner/"+m.Item), []byte(ctx.Sender().String()))
 //	}
 //
-// Pass the App to cli.Main (package cmd/cli) to build a node binary, and test it with package node/apptest.
+// Pass the App to cli.Main (package node/cli) to build a node binary, and test it with package node/apptest.
 // cmd/example contains a larger application.
 //
 // # Common tasks

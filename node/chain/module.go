@@ -114,7 +114,7 @@ func hasBridgeModule(modules []Module) bool {
 func (e *Executor) activeModules(s *State) ([]activeModule, error) {
 	if s.params.hasBridges && !hasBridgeModule(e.genesis.Modules) {
 		return nil, fmt.Errorf("%w: the state has bridges, but the genesis file has none, or this binary was built "+
-			"without that module (package cmd/cli/bridge)", ErrBadGenesis)
+			"without that module (package node/modules/bridge)", ErrBadGenesis)
 	}
 	var active []activeModule
 	for _, m := range e.genesis.Modules {

@@ -12,9 +12,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/api/schema"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/schema"
 )
 
 func vectorKey(name string) ed25519.PrivateKey {

@@ -15,8 +15,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/api/schema"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/schema"
 )
 
 var writeVectors = flag.Bool("vectors", false, "write "+vectorsFile+" again")

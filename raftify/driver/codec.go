@@ -7,8 +7,8 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/baton-ha/baton/raftify/boundedmsgpack"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/pkg/boundedmsgpack"
 )
 
 // ErrMalformed is returned when the input is not exactly what this version's encoder would produce.

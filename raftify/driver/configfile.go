@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/strictjson"
+	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // ErrLocked is returned by OpenFileStore when another process or FileStore is using the directory.

@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/reachable"
+	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
 
 // wiretap is a Network that records every datagram that is sent, and both directions of every connection that is

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 const (

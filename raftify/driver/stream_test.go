@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/reachable"
+	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
 
 // connect connects two nodes in memory. The connection has a deadline, in case either side hangs.

@@ -14,11 +14,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // newBlocks is the number of blocks between two measured backups.

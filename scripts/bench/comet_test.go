@@ -8,10 +8,10 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
+	"github.com/baton-ha/baton/node/internal/launch"
 )
 
 // TestMain lets the tests execute the test binary as a CometBFT validator, or as a program that calls fsync five times.

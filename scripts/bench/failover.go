@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/bench/internal/baseline"
+	"github.com/baton-ha/baton/node/internal/launch"
 )
 
 // The kinds of faults. All except freezeFollower affect the leader.

@@ -15,9 +15,9 @@ import (
 
 	"github.com/google/pprof/profile"
 
-	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/node/admin"
 	"github.com/baton-ha/baton/node/bench/internal/load"
+	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/launch"
 )
 
 // profiledFrom is the minimum number of transactions in flight for a load to be profiled.

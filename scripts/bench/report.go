@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/bench/internal/load"
-	simload "github.com/baton-ha/baton/node/sim/load"
+	simload "github.com/baton-ha/baton/node/internal/sim/load"
 )
 
 // values applies f to the result of each round.

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
+	"github.com/baton-ha/baton/node/internal/launch"
 )
 
 const (

@@ -7,13 +7,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/cmd/launch/agedcluster"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/sim/aged"
+	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/launch/agedcluster"
+	"github.com/baton-ha/baton/node/internal/sim/aged"
 )
 
 const (

@@ -8,11 +8,11 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/bench/internal/baseline"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
+	"github.com/baton-ha/baton/node/internal/launch"
 )
 
 const (

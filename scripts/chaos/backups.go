@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chaos/internal/cluster"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/sim/judge"
-	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
 )
 
 // A soak run saves blocks twice as often as baton-backup.timer, and states ten times as often, so that more faults

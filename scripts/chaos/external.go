@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/chaos/internal/external"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/scripts/chaos/internal/external"
 )
 
 const externalUsage = `usage: baton-chaos external --api URLS --key FILE --marks FILE [flags]

@@ -15,9 +15,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/baton-ha/baton/node/sim/load"
-	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
-	"github.com/baton-ha/baton/scripts/chaos/internal/sandbox"
+	"github.com/baton-ha/baton/node/chaos/internal/nemesis"
+	"github.com/baton-ha/baton/node/chaos/internal/sandbox"
+	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
 func main() {

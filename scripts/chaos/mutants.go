@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/node/sim/judge"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
 )
 
 // mutant describes a protocol rule to disable in the binary under test, and the invariant violations that a run must

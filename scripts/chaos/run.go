@@ -13,16 +13,16 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/sim/judge"
-	"github.com/baton-ha/baton/node/sim/judge/histories"
-	"github.com/baton-ha/baton/node/sim/load"
-	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
-	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
-	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
-	"github.com/baton-ha/baton/scripts/chaos/internal/report"
-	"github.com/baton-ha/baton/scripts/chaos/internal/sandbox"
+	"github.com/baton-ha/baton/node/chaos/internal/cluster"
+	"github.com/baton-ha/baton/node/chaos/internal/fabric"
+	"github.com/baton-ha/baton/node/chaos/internal/nemesis"
+	"github.com/baton-ha/baton/node/chaos/internal/report"
+	"github.com/baton-ha/baton/node/chaos/internal/sandbox"
+	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
+	"github.com/baton-ha/baton/node/internal/sim/checker/histories"
+	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
 // run executes all tests inside the sandbox and writes the report. It returns true if all clusters passed.

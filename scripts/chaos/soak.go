@@ -16,15 +16,15 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chaos/internal/cluster"
+	"github.com/baton-ha/baton/node/chaos/internal/nemesis"
+	"github.com/baton-ha/baton/node/chaos/internal/usage"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/modules/index/indextest"
-	"github.com/baton-ha/baton/node/sim/judge"
-	"github.com/baton-ha/baton/node/sim/load"
-	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
-	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
-	"github.com/baton-ha/baton/scripts/chaos/internal/usage"
+	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/modules/index/indextest"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
+	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
 const (

@@ -130,7 +130,7 @@ func TestNothingIsLeftOut(t *testing.T) {
 	forbidden := regexp.MustCompile(`\bsed\b|rm -rf|(?m)^rm -r|hostname -I|--config /etc/baton/config.json`)
 	for _, path := range append(glob(t, guideDir+"/*.md"), validatorGuide) {
 		if filepath.Base(path) == "TUTORIAL.md" {
-			continue // it needs no machines, so scripts/doctest runs it
+			continue // it needs no machines, so node/internal/e2e/doctest runs it
 		}
 		blocks, err := readGuide(strings.TrimPrefix(path, guideDir+"/"))
 		if err != nil {
@@ -193,7 +193,7 @@ func TestGuide(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			home := map[string]string{"baton.deb": deb}
 			if name == "bridge" {
-				home["evmnode"] = build(t, `CGO_ENABLED=0 go -C node/modules/bridge/evmtest build -o "$OUT" ./evmnode`)
+				home["evmnode"] = build(t, `CGO_ENABLED=0 go -C node/internal/modules/bridge/evmtest build -o "$OUT" ./evmnode`)
 			}
 			if name == "gameday" {
 				home["shop"] = "testdata/shop.sh"

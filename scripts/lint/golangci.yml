@@ -99,7 +99,7 @@ linters:
             - github.com/baton-ha/baton/node
         node-parts-meet-only-in-node:
           list-mode: lax
-          files: ["**/node/*/**.go", "!**/node/sim/**.go", "!**/node/apptest/**.go", "!**/node/internal/replica/*_test.go", "!**/node/modules/index/*_test.go", "!**/node/client/examplenode_test.go"]
+          files: ["**/node/*/**.go", "!**/node/internal/sim/**.go", "!**/node/apptest/**.go", "!**/node/internal/replica/*_test.go", "!**/node/internal/modules/index/*_test.go", "!**/node/client/examplenode_test.go"]
           deny:
             - pkg: github.com/baton-ha/baton/node$
               desc: "a node's components must not import package node"
@@ -130,18 +130,18 @@ linters:
               desc: "memberlist stays in raftify"
         minio-only-in-s3:
           list-mode: lax
-          files: ["$all", "!**/node/modules/s3/*.go"]
+          files: ["$all", "!**/node/internal/modules/s3/*.go"]
           deny:
             - pkg: github.com/minio/minio-go
-              desc: "the S3 client stays in node/modules/s3"
+              desc: "the S3 client stays in node/internal/modules/s3"
         sql-drivers-only-in-index:
           list-mode: lax
-          files: ["$all", "!**/node/modules/index/**.go", "!**/cmd/cli/index/*.go", "!$test", "!**/cmd/example/payer/*.go"] # the example has its own database
+          files: ["$all", "!**/node/internal/modules/index/**.go", "!**/node/modules/index/*.go", "!$test", "!**/cmd/example/payer/*.go"] # the example has its own database
           deny:
             - pkg: github.com/jackc/pgx
-              desc: "the SQL drivers stay in node/modules/index"
+              desc: "the SQL drivers stay in node/internal/modules/index"
             - pkg: modernc.org/sqlite
-              desc: "the SQL drivers stay in node/modules/index"
+              desc: "the SQL drivers stay in node/internal/modules/index"
         secp256k1-only-in-ethsig:
           list-mode: lax
           files: ["$all", "!**/blockstore/ethsig/*.go"]
@@ -166,21 +166,21 @@ linters:
     generated: strict
     rules:
       # Drivers own goroutines, sockets and the clock. The pure cores, the store and node/chain are not drivers.
-      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/raftifytest/explore/|node/[^/]+\.go|node/(admin/(backup|health|history|recovery)|apptest|client|modules/(bridge/(devchain|evm|evmtest|funds)|index|s3))/|node/modules/bridge/[^/]+\.go|node/consensus/signatures\.go|node/sim/([^/]+\.go|judge|load|simulated)|node/internal/(base|catchup|cluster|execution/[^/]+\.go|hedge|reads|replica|server|transport/peer/)|cmd/|config/init\.go|scripts/)
+      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/internal/explore/|node/[^/]+\.go|node/(admin/(backup|health|history|recovery)|apptest|client|modules/(bridge/(devchain|evm|evmtest|funds)|index|s3))/|node/internal/modules/bridge/[^/]+\.go|node/internal/consensus/signatures\.go|node/internal/sim/([^/]+\.go|judge|load|simulated)|node/internal/(base|catchup|cluster|execution/[^/]+\.go|hedge|reads|replica|server|transport/peer/)|cmd/|config/init\.go|scripts/)
         linters: [forbidigo]
         text: time\.Now
       # cobra passes the context inside the command.
       - path: ^cmd/
         linters: [contextcheck]
-      # The procedures in cmd/cli/internal return values and leave the printing to the commands.
-      - path: ^(cmd/(baton|example|internal|launch|validator)/|cmd/cli/([^/]+\.go|(bridge|command|demo|index|s3|internal/(clitest|flagset|output))/)|scripts/|raftify/example/)
+      # The procedures in node/internal/cli return values and leave the printing to the commands.
+      - path: ^(cmd/(baton|example|internal|launch|validator)/|node/cli/([^/]+\.go|(bridge|command|demo|index|s3|internal/(clitest|flagset|output))/)|scripts/|raftify/example/)
         linters: [forbidigo]
         text: only cmd prints and exits
       # These functions are the bodies of tests, not helpers.
       - linters: [thelper]
         source: inCluster\(t,
       # The methods that implement vfs.FS are documented on that interface.
-      - path: ^node/sim/simulated/
+      - path: ^node/internal/sim/simulated/
         linters: [revive]
         text: exported method
       # This code is quoted in a guide.

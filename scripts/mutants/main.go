@@ -3,7 +3,7 @@
 // code. Run it from the repository root:
 //
 //	go run ./scripts/mutants bin/_mutants [OVERLAY...]
-//	go test -tags faults -overlay bin/_mutants/overlay.json -run Mutation ./node/sim/protocol
+//	go test -tags faults -overlay bin/_mutants/overlay.json -run Mutation ./node/internal/sim/protocol
 //
 // Any OVERLAY files are merged into the output, because go accepts only one overlay. A single build contains all
 // switches, and a test chooses the rules to disable by calling a Break method. The copies preserve the original line

@@ -11,7 +11,7 @@ const self = fileURLToPath(import.meta.url);
 export const top = path.resolve(path.dirname(self), '../..');
 export const shopProgram = path.join(top, 'bin/market'); // with arguments it is the program shop
 export const clientDir = path.join(top, 'node/client/typescript');
-export const marketDir = path.join(top, 'cmd/example/market');
+export const marketDir = path.join(top, 'node/internal/modules/demo/market');
 
 // run runs a program and returns its output. If the program fails, the error includes the output.
 export const run = (program, args, options) =>

@@ -1,4 +1,4 @@
-// Replays runs of the real cores, as recorded by node/sim/protocol, against the specification. Every step must be an
+// Replays runs of the real cores, as recorded by node/internal/sim/protocol, against the specification. Every step must be an
 // enabled action. Quint's evaluator also checks the statements of the proof on the resulting states, independently of
 // our translator.
 //

@@ -3,8 +3,8 @@
 package main
 
 import (
-	"github.com/baton-ha/baton/cmd/cli"
 	"github.com/baton-ha/baton/cmd/example/shop"
+	"github.com/baton-ha/baton/node/cli"
 )
 
 func main() { cli.Main("shop", shop.V2(), shop.New()) }

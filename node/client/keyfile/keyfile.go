@@ -17,7 +17,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/raftify/strictjson"
+	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
 // MaxBytes is the maximum size of a key file.

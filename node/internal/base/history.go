@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/catchup"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // sampleHistoryEvery is how often a node takes a historySample.

@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/node/internal/archive"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // Import reads a history stream (see package archive) and stores the blocks that link to this node's lowest block,

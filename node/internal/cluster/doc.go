@@ -1,6 +1,6 @@
 // Package cluster tracks a node's view of the other cluster members, reports the node's own status to them, and
 // carries out the membership changes that operators request. It takes no part in elections or replication, which are
-// implemented in raftify and node/consensus/replication.
+// implemented in raftify and node/internal/consensus/replication.
 //
 //	PeerList         tracks which nodes may connect, with their keys and addresses
 //	PeersFile        stores that list outside the data directory, for commands and for a start with an empty disk

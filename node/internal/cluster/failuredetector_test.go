@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/reachable"
+	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
 
 // suspects is a fake election in which node2 is the leader. Its Suspect method calls the function.

@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/consensus"
-	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/consensus"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 const (

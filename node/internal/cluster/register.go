@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/consensus"
+	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 

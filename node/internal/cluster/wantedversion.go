@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
 
 // TestEngineWaitsForTheFinalizer verifies that no block is executed, either by the engine or inline, while too many

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/consensus"
+	"github.com/baton-ha/baton/node/internal/consensus"
 )
 
 var (

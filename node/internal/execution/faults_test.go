@@ -5,7 +5,7 @@ package execution
 import (
 	"testing"
 
-	"github.com/baton-ha/baton/node/consensus"
+	"github.com/baton-ha/baton/node/internal/consensus"
 )
 
 // TestMutationWorkOnReplacedBlocks shows that, with the rule disabled, work on a block that a snapshot has replaced

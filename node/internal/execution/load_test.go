@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // beginLoad adds transactions from one account to the pool in term 1, and sets them aside to wait for an oracle

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // pruneFixture is a chain with one block per hour and a checkpoint every ten blocks. Its block times are years away

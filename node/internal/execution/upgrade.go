@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
 
 // switchPoll is how often, during an upgrade, the leader checks whether the old version's last block is final.

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/consensus"
+	"github.com/baton-ha/baton/node/internal/consensus"
 )
 
 // supervisor is a fake that records which application work starts and ends.

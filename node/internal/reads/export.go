@@ -9,9 +9,9 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/admin/archive"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/node/internal/archive"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // Export writes an archive of final blocks to w; see package archive. If state is set, the archive also contains the

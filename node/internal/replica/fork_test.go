@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // TestDeadFork verifies that a replica stops serving blocks if the processors are restored from a backup that lacks the

@@ -11,10 +11,10 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // TestUpstreamWithGap verifies that a replica distinguishes history that the processors have lost from history that

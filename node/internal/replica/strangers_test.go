@@ -9,10 +9,10 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // TestReplicaPassesItsClientsOn verifies that a replica authenticates to the processors with its own token, and tells

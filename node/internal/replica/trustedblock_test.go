@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/internal/catchup"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // pinnedCluster returns a cluster with 25 blocks, and a pin for each block, indexed by height. The cluster offers no

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/admin/health"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/internal/submit"
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 const (

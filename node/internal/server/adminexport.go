@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // exportWriteTimeout is the deadline for each write of an export. It is generous because the client may stop reading

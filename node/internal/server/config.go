@@ -11,11 +11,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/httpserver"
-	"github.com/baton-ha/baton/node/settings"
-	"github.com/baton-ha/baton/raftify/reachable"
+	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
 
 // Config configures the API server and limits the resources that its clients may use.

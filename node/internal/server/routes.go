@@ -5,9 +5,9 @@ import (
 	"encoding/json"
 	"net/http"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // API paths that are also referenced outside the route table.

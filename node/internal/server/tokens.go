@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // need describes the token scopes that a request requires. Each element is a set of scopes, and the token must have at

@@ -15,9 +15,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/server"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // tokensOf returns a token for each comma-separated list of scopes. The list also serves as the token's secret.

@@ -1,266 +1,47 @@
+// Package index is the module that writes the chain into SQLite or PostgreSQL, answers histories and calls webhooks.
 package index
 
 import (
-	"context"
-	"fmt"
-	"net/http"
-	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
+	_ "modernc.org/sqlite" // registers the "sqlite" driver
 
-	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/admin/health"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/base"
-	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/server"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/modules/index"
+	"github.com/baton-ha/baton/node/internal/modules/index/postgres"
 )
 
-// Config configures an Index.
-type Config struct {
-	// Database is "sqlite:FILE" or "postgres://USER:PASSWORD@HOST/DATABASE". The directory of FILE must exist.
-	Database string
-	// Postgres is required for a PostgreSQL database. For SQLite, the binary must import modernc.org/sqlite instead.
-	Postgres PostgresDriver
-	// Writer is this node's name among the indexers that share the database. If it is empty, the node only reads.
-	Writer string
-	// Apps are the application's code versions, latest first. The first one that implements [chain.Indexer] maintains
-	// the application's own tables.
-	Apps []chain.App
-	// Webhooks lists the receivers to which events are delivered. Only a node with a Writer name delivers them.
-	Webhooks []Webhook
-	Logger   zerolog.Logger
+// Module is the module, for [command.Main].
+type Module struct{}
 
-	batchTimeout time.Duration // replaces statementTimeout in tests
-}
+var _ command.NodeModule = Module{}
 
-// Node is the processor or replica whose chain is indexed. Both embed *base.Backend, which provides most of these
-// methods.
-type Node interface {
-	FinalChain() *execution.FinalChain
-	Final(ctx context.Context, h block.Height) (block.Final, error)
-	ReadIndex(ctx context.Context) (block.Height, error)
-	Status() api.Status
-	AddService(base.Service) error
-}
+// Name implements [command.Module].
+func (Module) Name() string { return "index" }
 
-// Index serves queries from an SQL index of the chain, and also keeps it up to date if Config.Writer is set. It is
-// safe for concurrent use.
-type Index struct {
-	cfg       Config
-	node      Node
-	chain     *execution.FinalChain
-	genesis   *block.Block
-	db        *database
-	app       chain.Indexer // nil if the application has no tables of its own
-	appSchema []string
-	http      *http.Client // sends webhook requests
-
-	call atomic.Pointer[appCall] // the running call to the application's Index, or nil
-
-	mu       sync.Mutex
-	failures map[string]error // each job's current error, by cursor name
-	seen     *position        // the position most recently read by any job
-	lags     map[string]*lag  // by cursor name
-}
-
-// lag measures how far a cursor is behind in terms of time. Whenever the cursor reaches target, caughtUp is set to the
-// current time and target to the latest height.
-type lag struct {
-	target   block.Height
-	caughtUp time.Time
-}
-
-func (l *lag) observe(done, possible block.Height) {
-	if done >= l.target {
-		l.target = possible
-		l.caughtUp = time.Now()
+// Attach attaches an index to the node if the config has a database.
+func (Module) Attach(p *command.Program, files *config.Node, n command.Node, log zerolog.Logger) error {
+	c := files.Config
+	if files.Database == "" {
+		return nil
 	}
-}
-
-// appCall describes a running call to the application's Index method, so that a hung call can be reported.
-type appCall struct {
-	height block.Height
-	begun  time.Time
-}
-
-var _ interface {
-	base.Service
-	server.Index
-	health.Source
-} = (*Index)(nil)
-
-// Attach adds an index to a node. Call it before the node starts; the node then runs the index, reports its health
-// problems and closes it. Attach does not connect to the database, but returns an error if Config.Database is invalid.
-func Attach(node Node, cfg Config) error {
-	x := &Index{
-		cfg: cfg, node: node, chain: node.FinalChain(), failures: map[string]error{}, seen: &position{},
-		lags: map[string]*lag{cursorBlocks: {caughtUp: time.Now()}}, http: client.DefaultHTTP(),
-		genesis: node.FinalChain().Genesis(),
+	cfg := index.Config{
+		Database: files.Database, Postgres: postgres.Driver{}, Apps: p.Apps,
+		Logger: log.With().Str("part", "index").Logger(),
 	}
-	for i := range cfg.Webhooks {
-		x.lags[cfg.Webhooks[i].cursor()] = &lag{caughtUp: time.Now()}
+	if c.HasRole(config.RoleIndexer) {
+		cfg.Writer = c.ID
 	}
-	for _, app := range cfg.Apps {
-		if indexer, ok := app.(chain.Indexer); ok && x.app == nil {
-			x.app = indexer
-			x.appSchema = indexer.IndexSchema()
+	for i, w := range c.Index.Webhooks {
+		hook := index.Webhook{Name: w.Name, URL: w.URL, Secret: files.WebhookSecrets[i], Types: w.Types}
+		if account, err := chain.ParseAccount(w.Account); err == nil {
+			hook.Account = &account
 		}
+		cfg.Webhooks = append(cfg.Webhooks, hook)
 	}
-	var err error
-	if x.db, err = openDatabase(cfg.Postgres, cfg.Database, sessionName(x.genesis), x.writes()); err != nil {
-		return fmt.Errorf("index.database: %w", err)
-	}
-	if x.writes() {
-		x.chain.KeepBlocksAbove(0) // prune nothing until the cursor is known
-	}
-	return node.AddService(x)
+	return index.Attach(n.(index.Node), cfg)
 }
 
-// sessionName returns the PostgreSQL application_name by which a chain's writers recognize each other's sessions.
-func sessionName(genesis *block.Block) string { return "indexer of " + genesis.Hash().String()[:16] }
-
-func (x *Index) writes() bool { return x.cfg.Writer != "" }
-
-const (
-	// jobCheckpoint is the key in Index.failures for SQLite checkpoint errors.
-	jobCheckpoint   = "checkpoint"
-	checkpointEvery = time.Minute
-	maxLogPages     = 1 << 16 // 256 MiB
-)
-
-// Run indexes the chain until ctx is done. It retries after every error, and reports errors through Examine.
-func (x *Index) Run(ctx context.Context) {
-	var jobs sync.WaitGroup
-	blocks := &blockJob{Index: x, ready: make(chan struct{})}
-	jobs.Go(func() { x.follow(ctx, blocks, blocksPatience) })
-	select {
-	case <-blocks.ready:
-	case <-ctx.Done():
-	}
-	if x.writes() && x.db.postgres == nil {
-		jobs.Go(func() {
-			for wait.Sleep(ctx, checkpointEvery) {
-				x.setFailure(jobCheckpoint, x.db.checkpoint(ctx, maxLogPages))
-			}
-		})
-	}
-	for i := range x.cfg.Webhooks {
-		jobs.Go(func() { x.follow(ctx, &webhookJob{x, &x.cfg.Webhooks[i]}, webhookPatience) })
-	}
-	jobs.Wait()
-}
-
-// Close closes the connections to the database.
-func (x *Index) Close() error {
-	x.http.CloseIdleConnections()
-	return x.db.close()
-}
-
-// observe records the position that a job has just read, and updates the lag of each cursor.
-func (x *Index) observe(p *position) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.seen = p
-	x.lags[cursorBlocks].observe(p.height(), x.chain.Height())
-	for i := range x.cfg.Webhooks {
-		name := x.cfg.Webhooks[i].cursor()
-		x.lags[name].observe(p.cursors[name].height, p.height())
-	}
-}
-
-func (x *Index) setFailure(job string, err error) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.failures[job] = err
-}
-
-const (
-	// behindAfter is how far the index may lag behind the chain before a health problem is reported.
-	behindAfter = 10 * time.Second
-	// webhookBehindAfter is how far a slow but working webhook receiver may lag before a health problem is reported.
-	webhookBehindAfter = time.Minute
-)
-
-// Examine implements health.Source.
-func (x *Index) Examine(now time.Time) (problems []api.Problem) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if err := x.failures[cursorBlocks]; err != nil {
-		return []api.Problem{health.NewProblem(api.ReasonIndex, "the index database %s: %s", x.db.name, oneLine(err))}
-	}
-	if c := x.call.Load(); c != nil && now.Sub(c.begun) > behindAfter {
-		return []api.Problem{health.NewProblem(api.ReasonIndex,
-			"the application's Index method is stuck on block %d, or is waiting for the database %s",
-			c.height, x.db.name)}
-	}
-	if now.Sub(x.lags[cursorBlocks].caughtUp) > behindAfter {
-		problems = append(problems, health.NewProblem(api.ReasonIndexBehind,
-			"the index database %s is slow or still catching up: it is at block %d of %d", x.db.name, x.seen.height(),
-			x.chain.Height()))
-	}
-	for i := range x.cfg.Webhooks {
-		name := x.cfg.Webhooks[i].cursor()
-		if err := x.failures[name]; err != nil {
-			problems = append(problems, health.NewProblem(api.ReasonWebhook, "%s: %s", name, oneLine(err)))
-		} else if c, ok := x.seen.cursors[name]; ok && c.height < x.seen.height() &&
-			now.Sub(x.lags[name].caughtUp) > webhookBehindAfter {
-			problems = append(problems, health.NewProblem(api.ReasonWebhook, "%s is slow: it is at block %d of %d",
-				name, c.height, x.seen.height()))
-		}
-	}
-	if err := x.failures[jobCheckpoint]; err != nil {
-		problems = append(problems, health.NewProblem(api.ReasonIndex, "the index database %s: %v", x.db.name, err))
-	}
-	return problems
-}
-
-// oneLine returns err's message on a single line. pgx reports each failed connection attempt on a separate line.
-func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
-
-// Describe implements prometheus.Collector.
-func (*Index) Describe(chan<- *prometheus.Desc) {}
-
-// Collect implements prometheus.Collector.
-func (x *Index) Collect(ch chan<- prometheus.Metric) {
-	x.mu.Lock()
-	p := x.seen
-	x.mu.Unlock()
-	s := base.Samples(ch)
-	s.Gauge("index_height", "Height of the latest block in the index database.", float64(p.height()))
-	s.Gauge("index_writer", "1 while this node writes the index database.",
-		base.Truth(x.writes() && p.cursors[cursorBlocks].writer == x.cfg.Writer))
-	desc := base.Desc("webhook_height", "Height up to which a webhook has received its events.", "name")
-	for i := range x.cfg.Webhooks {
-		w := &x.cfg.Webhooks[i]
-		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(p.cursors[w.cursor()].height), w.Name)
-	}
-}
-
-// checkHistory returns an error if the index contains a block that is not in the chain (X3). This happens after a
-// disaster recovery that lost blocks.
-func (x *Index) checkHistory(ctx context.Context, p *position) error {
-	h := p.height()
-	if h > x.chain.Height() {
-		// The index contains only final blocks, and p was read before this ReadIndex call. So if h is still higher,
-		// this node is not merely behind: the chain has lost blocks.
-		if newest, err := x.node.ReadIndex(ctx); err == nil && h > newest {
-			return errOtherHistory(newest + 1)
-		}
-	} else if hash, err := x.chain.HashAt(h); err == nil && h > 0 && hash.String() != p.hash {
-		return errOtherHistory(h)
-	}
-	return nil
-}
-
-func errOtherHistory(h block.Height) error {
-	return fmt.Errorf("indexed block %d is not in the chain, probably because a disaster recovery lost blocks; keep "+
-		"this database as a record of the loss, and use an empty database for the index", h)
-}
+var _, _ index.Node = (*node.Node)(nil), (*node.Replica)(nil)

@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/baton-ha/baton/node/settings"
+	"github.com/baton-ha/baton/config/settings"
 )
 
 type options struct {

@@ -7,8 +7,8 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/cli"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cli"
 )
 
 // Open is the message that starts an auction for an asset.

@@ -6,8 +6,8 @@ import (
 	"encoding/binary"
 	"net/url"
 
-	"github.com/baton-ha/baton/cmd/cli"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cli"
 )
 
 type app struct{ chain.Handlers }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 // damaged returns a store in which all blocks are final. edit corrupts the underlying database while the store is

@@ -11,8 +11,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/settings"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // Checking a block or a state node requires random reads and hashing, and a block also requires a signature check.

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 func addFrom(t *testing.T, p *Pool, from fairshare.Client, txs ...*chain.Tx) (displaced []*chain.Tx) {

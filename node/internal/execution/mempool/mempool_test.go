@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 func TestTakeIsFairAndInNonceOrder(t *testing.T) {

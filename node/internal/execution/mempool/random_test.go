@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
-	"github.com/baton-ha/baton/node/settings"
 )
 
 // TestRandom simulates a leader, and senders whose transactions arrive out of order, with duplicate nonces and with

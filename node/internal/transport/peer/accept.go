@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 func (l *Link) acceptLoop() {

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/baton-ha/baton/raftify/reachable"
+	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
 
 // Proto is the ALPN name of this package's protocol.

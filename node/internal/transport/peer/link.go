@@ -15,7 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/raftify/reachable"
+	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
 
 // logEvery is the minimum time between two log lines about repeated errors.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // frameCostBytes is the overhead charged for each queued frame in addition to its length, so that the byte limit also

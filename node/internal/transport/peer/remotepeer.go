@@ -6,7 +6,7 @@ import (
 	"crypto/ed25519"
 	"sync"
 
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // remote holds the connection state of one configured peer. If the peer's key changes, a new remote replaces it.

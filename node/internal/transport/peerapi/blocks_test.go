@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
 
 // racingStore is a store in which, between two reads, the uncommitted block is replaced by a different block that is

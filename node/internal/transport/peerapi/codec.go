@@ -7,7 +7,7 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/baton-ha/baton/raftify/boundedmsgpack"
+	"github.com/baton-ha/baton/raftify/pkg/boundedmsgpack"
 )
 
 // ErrMalformed is returned when data from a peer cannot be decoded or is invalid.

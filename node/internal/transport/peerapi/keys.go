@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/raftify/strictjson"
+	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
 // The requests in this file carry private keys. They rely on the peer link's TLS encryption, which ensures that only

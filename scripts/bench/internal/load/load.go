@@ -4,7 +4,7 @@
 // Each client uses its own connection, and a separate account for each transaction in a request. It sends its next
 // request once the previous request is final. To leave as much CPU time as possible to the nodes, transactions are
 // signed before the window starts, and the HTTP client is minimal: it sends each request in a single write, and reads
-// the response up to its content length. The clients in node/sim/load would be too expensive.
+// the response up to its content length. The clients in node/internal/sim/load would be too expensive.
 package load
 
 import (

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/launch"
 )
 
 // This file runs the commands described in node/docs/BACKUP.md.

@@ -14,11 +14,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/baton-ha/baton/cmd/launch"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/chaos/internal/sandbox"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/sim/judge"
-	"github.com/baton-ha/baton/scripts/chaos/internal/sandbox"
+	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
 )
 
 // Ports of every node, as `baton init --hosts` assigns them.

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/launch"
+	"github.com/baton-ha/baton/node/internal/launch"
 )
 
 // Node is one member of the cluster. Its methods may be called from any goroutine.
@@ -111,7 +111,7 @@ func (n *Node) ShiftClock(wall, suspended time.Duration) error {
 }
 
 // InjectDiskFault sets the node's disk fault, such as "fsync-error" or "slow 120ms", or clears it if fault is "". It
-// works only with binaries built with the `faults` tag. See cmd/internal/faultmachine for the list of faults.
+// works only with binaries built with the `faults` tag. See node/internal/sim/faultmachine for the list of faults.
 func (n *Node) InjectDiskFault(fault string) error { return writeAtomically(n.diskFaultFile(), fault) }
 
 func (n *Node) diskFaultFile() string { return filepath.Join(n.Dir, "disk-fault") }

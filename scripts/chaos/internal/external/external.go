@@ -20,8 +20,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/sim/load"
-	"github.com/baton-ha/baton/raftify/wait"
+	"github.com/baton-ha/baton/node/internal/sim/load"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/sim/load"
+	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
 // serveReceipts returns the URL of a node that knows the given receipts.

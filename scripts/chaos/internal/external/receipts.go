@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/sim/load"
+	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
 // checkReceipts asks every node for the receipt of every acknowledged payment, and compares it with the receipt that

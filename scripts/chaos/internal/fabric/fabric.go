@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/baton-ha/baton/scripts/chaos/internal/sandbox"
+	"github.com/baton-ha/baton/node/chaos/internal/sandbox"
 )
 
 // Cut is the state of a link.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
+	"github.com/baton-ha/baton/node/chaos/internal/fabric"
 )
 
 // noticeLimit is how long the cluster status may take to report a slow or corrupt node. It is three times the promised

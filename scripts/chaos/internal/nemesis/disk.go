@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
+	"github.com/baton-ha/baton/node/chaos/internal/cluster"
 )
 
 func diskKinds() []Kind {

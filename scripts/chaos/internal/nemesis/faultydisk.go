@@ -32,7 +32,7 @@ func faultyDiskKinds() []Kind {
 	}
 }
 
-// diskFault injects one of the disk faults in cmd/internal/faultmachine. If mustExit is set, the fault must make the
+// diskFault injects one of the disk faults in node/internal/sim/faultmachine. If mustExit is set, the fault must make the
 // node exit.
 func diskFault(leader, mustExit bool, fault string) injector {
 	return func(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
+	"github.com/baton-ha/baton/node/chaos/internal/fabric"
 )
 
 func networkKinds() []Kind {

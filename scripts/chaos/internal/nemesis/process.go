@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
+	"github.com/baton-ha/baton/node/chaos/internal/cluster"
 )
 
 func processKinds() []Kind {

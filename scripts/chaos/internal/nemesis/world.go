@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/cmd/launch"
-	"github.com/baton-ha/baton/node/sim/load"
-	"github.com/baton-ha/baton/scripts/chaos/internal/cluster"
-	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
+	"github.com/baton-ha/baton/node/chaos/internal/cluster"
+	"github.com/baton-ha/baton/node/chaos/internal/fabric"
+	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
 // World is the system that faults act on: the cluster, its network and its load.

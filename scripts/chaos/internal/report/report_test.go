@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/node/sim/judge"
-	"github.com/baton-ha/baton/node/sim/load"
-	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
+	"github.com/baton-ha/baton/node/chaos/internal/nemesis"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
+	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
 // failed returns a run with one failed check, whose violation message contains HTML markup.

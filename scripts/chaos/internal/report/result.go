@@ -11,11 +11,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/node/sim/judge"
-	"github.com/baton-ha/baton/node/sim/load"
-	"github.com/baton-ha/baton/scripts/chaos/internal/fabric"
-	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
-	"github.com/baton-ha/baton/scripts/chaos/internal/usage"
+	"github.com/baton-ha/baton/node/chaos/internal/fabric"
+	"github.com/baton-ha/baton/node/chaos/internal/nemesis"
+	"github.com/baton-ha/baton/node/chaos/internal/usage"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
+	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
 // Result is the result of a run, which tests one or more clusters.

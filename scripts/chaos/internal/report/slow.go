@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/baton-ha/baton/node/sim/load"
-	"github.com/baton-ha/baton/scripts/chaos/internal/nemesis"
+	"github.com/baton-ha/baton/node/chaos/internal/nemesis"
+	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
 // SlowPayment is a payment for which its client waited longer than [load.LongWait].

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/baton-ha/baton/node/sim/judge"
-	"github.com/baton-ha/baton/node/sim/load"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
+	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
 // WriteText writes a summary of one cluster for the terminal.

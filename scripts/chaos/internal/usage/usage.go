@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"github.com/baton-ha/baton/node/sim/judge"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
 )
 
 // Sample is the resource usage of one node at one point in time.

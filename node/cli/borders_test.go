@@ -1,0 +1,119 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const module = "github.com/baton-ha/baton/"
+
+// linked returns the import paths of a package and of all its transitive dependencies.
+func linked(t *testing.T, pkg string) []string {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", module+pkg).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return strings.Fields(string(out))
+}
+
+// A binary links an optional module and its libraries only if it explicitly includes that module.
+func TestModulesCanBeLeftOut(t *testing.T) {
+	const bridge, index, s3 = module + "node/internal/modules/bridge", module + "node/internal/modules/index", module + "node/internal/modules/s3"
+	const sqlite, postgres, minio = "modernc.org/", "github.com/jackc/", "github.com/minio/minio-go"
+	const sim = module + "node/internal/sim"
+	const demo = module + "node/internal/modules/demo"
+	for pkg, absent := range map[string][]string{
+		"node/cli":                  {demo, sim, bridge + "/funds"}, // the load generators are sim/load and funds
+		"cmd/baton":                 {bridge + "/devchain", bridge + "/funds", sim + "/aged"},
+		"node/internal/cli/command": {bridge, index, s3, sqlite, postgres, minio, sim},
+		"node/modules/bridge":       {index, s3, sqlite, postgres, minio, sim},
+		"node/modules/index":        {bridge + "/evm", bridge + "/devchain", s3, minio, sim}, // it reads the bridge's ledger
+		"node/modules/s3":           {bridge, index, sqlite, postgres, sim},
+		"node/apptest":              {sqlite, postgres, minio},
+		"cmd/example/payer":         {module + "config", postgres},
+	} {
+		for _, path := range linked(t, pkg) {
+			for _, prefix := range absent {
+				if strings.HasPrefix(path, prefix) {
+					t.Errorf("%s links %s", pkg, path)
+				}
+			}
+		}
+	}
+}
+
+// A service that only sends transactions must not have to compile a node.
+func TestClientIsSmall(t *testing.T) {
+	const limit = 35
+	packages := slices.DeleteFunc(linked(t, "node/client"), func(path string) bool {
+		host, _, _ := strings.Cut(path, "/")
+		return !strings.Contains(host, ".")
+	})
+	if len(packages) > limit {
+		t.Errorf("the client links %d packages outside the standard library, want at most %d: %q", len(packages), limit, packages)
+	}
+}
+
+// The released binaries must not embed Go source or test data, parse Go, or link test helpers. cmd/baton includes every
+// module, so this also covers the binaries of applications. Third-party packages are exempt: dependencies of Pebble and
+// memberlist import go/build and go/format.
+func TestBinariesContainNoTestMaterial(t *testing.T) {
+	forbiddenImport := regexp.MustCompile(`^go/|^testing(/|$)|test(/|$)`)
+	forbiddenFile := regexp.MustCompile(`\.go$|[._]test\.|(^|/)testdata/`)
+	for _, dir := range []string{"../../cmd/baton", "../../cmd/validator"} {
+		if dir == "../../cmd/validator" && testing.Short() {
+			continue // a separate module, whose dependencies would have to be downloaded
+		}
+		list := exec.CommandContext(t.Context(), "go", "list", "-deps", "-json=ImportPath,Dir,Imports,EmbedFiles")
+		list.Dir, list.Stderr = dir, t.Output()
+		out, err := list.Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for d := json.NewDecoder(bytes.NewReader(out)); d.More(); {
+			var pkg struct {
+				ImportPath, Dir     string
+				Imports, EmbedFiles []string
+			}
+			if err := d.Decode(&pkg); err != nil {
+				t.Fatal(err)
+			}
+			if !strings.HasPrefix(pkg.ImportPath, module) {
+				continue
+			}
+			_, _ = os.ReadDir(pkg.Dir) // makes the go test cache depend on the sources
+			if i := slices.IndexFunc(pkg.Imports, forbiddenImport.MatchString); i >= 0 {
+				t.Errorf("%s imports %s", pkg.ImportPath, pkg.Imports[i])
+			}
+			if i := slices.IndexFunc(pkg.EmbedFiles, forbiddenFile.MatchString); i >= 0 {
+				t.Errorf("%s embeds %s", pkg.ImportPath, pkg.EmbedFiles[i])
+			}
+		}
+	}
+}
+
+// The compiler instantiates every generic type that it can reach from an imported type. If a store exposes Pebble's
+// types, even in an unexported field or method, dozens of packages take several times as long to compile.
+func TestPebbleIsNotCompiledAgain(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	file, err := exec.CommandContext(t.Context(), "go", "list", "-export", "-f", "{{.Export}}", "./command").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	compiled, err := os.ReadFile(strings.TrimSpace(string(file)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if strings.Contains(string(compiled), "/internal/manifest.(*node[") {
+		t.Error("package command contains a copy of Pebble's B-tree; see the type database in package blockstore")
+	}
+}

@@ -1,0 +1,45 @@
+package cli_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cli"
+	"github.com/baton-ha/baton/node/internal/cli/command"
+)
+
+// shop is a minimal application, whose users can pay each other.
+type shop struct{ chain.Handlers }
+
+func newShop() shop { return shop{chain.Handlers{chain.Transfers()}} }
+
+func (shop) Name() string                                 { return "shop" }
+func (shop) CodeVersion() string                          { return "shop-1" }
+func (shop) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+// Commands implements [cli.Commander]. It adds the command "shop catalog" to the built-in commands.
+func (shop) Commands() []*cobra.Command {
+	return []*cobra.Command{{
+		Use: "catalog", Short: "List the items for sale",
+		Run: func(cmd *cobra.Command, _ []string) { cmd.Println("book, pen") },
+	}}
+}
+
+// This example turns an application into a node binary with one command of its own, and runs "shop catalog".
+func Example() {
+	// The main function of a real binary needs only this line:
+	//
+	//	cli.Main("shop", newShop())
+	//
+	// Main reads os.Args and exits the process, so the example calls the code behind it instead.
+	binary := command.New("shop", cli.Modules(), newShop())
+	status := binary.Execute(context.Background(), []string{"catalog"}, os.Stdout, os.Stderr)
+	fmt.Println("exit status", status)
+	// Output:
+	// book, pen
+	// exit status 0
+}

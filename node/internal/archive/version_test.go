@@ -1,0 +1,128 @@
+package archive
+
+import (
+	"bytes"
+	"errors"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/storetest"
+)
+
+// shop is an application with several versions.
+type shop struct {
+	chain.Ledger
+	version string
+}
+
+func (shop) Name() string          { return "shop" }
+func (s shop) CodeVersion() string { return s.version }
+
+// switched returns the store of a node whose chain switched from version a to version b at block 3. The state after the
+// switch is stored.
+func switched(t *testing.T, g *chain.Genesis) *blockstore.Store {
+	t.Helper()
+	s := storetest.Open(t, vfs.NewMem())
+	ex, err := chain.New(g, shop{version: "b"}, shop{version: "a"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, st, err := ex.Genesis(s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	storetest.Write(t, s, blockstore.Batch{Append: []*block.Block{b}})
+	for _, m := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade, chain.ActivateUpgrade} {
+		tx, err := ex.SignUpgrade(st, processor, chain.UpgradeMessage{Type: m, Version: "b"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var results []chain.TxResult
+		b, st, results, err = ex.Build(st, chain.BuildSpec{Proposer: "node1", Term: 1, MaxBytes: 1 << 20, MaxTxs: 10},
+			[]*chain.Tx{tx})
+		if err != nil || b == nil {
+			t.Fatal(results, err)
+		}
+		h, hash := b.Header.Height, b.Hash()
+		storetest.Write(t, s, blockstore.Batch{
+			Append: []*block.Block{b}, Commit: &blockstore.Commit{Height: h, Hash: hash, CTerm: 1, From: h},
+			Signed: []blockstore.Signed{{Height: h, Hash: hash, Signature: block.Sign(processor, hash)}},
+		})
+	}
+	if _, err := s.SaveState(t.Context(), st.Map().Freeze(), st.Height(), st.BlockHash()); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// A binary that contains only the chain's second version can import the chain starting at a state snapshot. It takes
+// block 0 from the genesis file.
+func TestImportWithoutTheFirstVersion(t *testing.T) {
+	g := genesis()
+	g.ChainVersion = "a"
+	src := switched(t, g)
+	zero, err := src.HashAt(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	whole, newest := export(t, src, Range{}), export(t, src, Range{State: true})
+	if err := g.RecordBlockZero(shop{version: "a"}); err != nil {
+		t.Fatal(err)
+	}
+	recorded := g.BlockZero
+	otherRoot := chain.BlockZeroRecord{Source: recorded.Source, StateRoot: block.Hash{1}}
+	run := func(fs vfs.FS, record chain.BlockZeroRecord, read func(*Importer) error) error {
+		g.BlockZero = record
+		ex, err := chain.New(g, shop{version: "b"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := storetest.Open(t, fs)
+		defer closed(t, s)
+		im, err := NewImporter(t.Context(), s, ex, limits())
+		if err != nil {
+			return err
+		}
+		if err := read(im); err != nil {
+			return err
+		}
+		if have, err := s.HashAt(0); err != nil || have != zero || im.Height() != 3 {
+			t.Errorf("the directory has %v, %v up to %d", have, err, im.Height())
+		}
+		_, err = im.Finish()
+		return err
+	}
+	file := func(archive []byte) func(*Importer) error {
+		return func(im *Importer) error { return im.Read(t.Context(), bytes.NewReader(archive)) }
+	}
+	for name, tt := range map[string]struct {
+		record chain.BlockZeroRecord
+		read   func(*Importer) error
+		want   error
+	}{
+		"state": {recorded, file(newest), nil},
+		"state twice": {recorded, func(im *Importer) error {
+			return errors.Join(file(newest)(im), file(newest)(im))
+		}, nil},
+		"no record":    {chain.BlockZeroRecord{}, file(newest), chain.ErrNoCode},
+		"another root": {otherRoot, file(newest), ErrRefused},
+		"first blocks": {recorded, file(whole), chain.ErrNoCode},
+	} {
+		if err := run(vfs.NewMem(), tt.record, tt.read); !errors.Is(err, tt.want) {
+			t.Errorf("%s: %v, want %v", name, err, tt.want)
+		}
+	}
+
+	// A failed import leaves block 0 in the directory, so the next import no longer needs the block 0 record.
+	fs := vfs.NewMem()
+	if err := run(fs, recorded, file(whole)); !errors.Is(err, chain.ErrNoCode) {
+		t.Fatal(err)
+	}
+	if err := run(fs, chain.BlockZeroRecord{}, file(newest)); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,234 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	"filippo.io/age"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/archive"
+)
+
+const (
+	// scheduledBlocksTime limits how long a scheduled run works on a backlog of blocks, so that old blocks never delay
+	// the next new blocks. manualBlocksTime is the limit for other runs, which do not hold up the timer.
+	scheduledBlocksTime = 45 * time.Second
+	manualBlocksTime    = 2 * time.Minute
+	noTimeLimit         = time.Duration(math.MaxInt64)
+)
+
+func (r *run) blocksTime() time.Duration {
+	if r.Scheduled {
+		return scheduledBlocksTime
+	}
+	return manualBlocksTime
+}
+
+// blocksDueAfter is how old the last saved block must be before another node saves the next blocks. It is less than the
+// timer's shortest period, so a node skips at most one run after the saving node has failed.
+func (r *run) blocksDueAfter() time.Duration { return r.BlockInterval * 3 / 4 }
+
+// whileSavingBlocks calls export in another goroutine, and keeps saving blocks until it returns, because the timer
+// starts no other run in the meantime. export must not access the run's mutable fields. Only the error from export is
+// returned: blocks that could not be saved are reported to the node, and retried.
+func (r *run) whileSavingBlocks(ctx context.Context, export func() error) error {
+	if r.blocksDueAfter() <= 0 {
+		return export()
+	}
+	done := make(chan error, 1)
+	go func() { done <- export() }()
+	previousFailure := r.status.Record.Error // only a complete run clears it
+	for next := r.statusTime.Add(r.blocksDueAfter()); len(done) == 0; {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(max(time.Until(next), time.Nanosecond)):
+		}
+		next = time.Now().Add(r.blocksDueAfter())
+		if r.readStatus(ctx) != nil {
+			continue // if the node is gone, the export fails too
+		}
+		err := r.saveDueBlocks(withoutProgress(ctx))               // new blocks must not hide a stalled export
+		_ = r.record(ctx, cmp.Or(errorText(err), previousFailure)) // the run's final record reports a failure
+	}
+	return <-done
+}
+
+// saveDueBlocks saves the missing blocks, except for the latest blocks if another node has just saved their
+// predecessors. The number of segments therefore does not grow with the number of nodes.
+func (r *run) saveDueBlocks(ctx context.Context) error {
+	p := r.newPass(r.status.Blocks.To, r.blocksTime())
+	p.shared = true
+	return p.save(ctx)
+}
+
+// saveBlocks saves the missing blocks up to top, until the time limit expires.
+func (r *run) saveBlocks(ctx context.Context, top block.Height, limit time.Duration) error {
+	return r.newPass(top, limit).save(ctx)
+}
+
+// pass is one round of saving blocks. Two nodes may save the same blocks, which is harmless.
+type pass struct {
+	run    *run
+	top    block.Height
+	began  time.Time
+	limit  time.Duration
+	shared bool                  // the latest blocks may be left to another node
+	listed map[block.Height]bool // the groups that this pass has listed
+}
+
+func (r *run) newPass(top block.Height, limit time.Duration) *pass {
+	return &pass{run: r, top: top, began: time.Now(), limit: limit, listed: map[block.Height]bool{}}
+}
+
+// save works outwards from the latest state, because a restore can use only the blocks that connect to a state. An
+// interrupted pass therefore leaves no segment beyond a gap.
+func (p *pass) save(ctx context.Context) error {
+	r := p.run
+	state := cmp.Or(max(r.newest.height, r.exportedAt), p.top)
+	from := max(state+1, r.status.Blocks.From)
+	if err := p.saveUpwards(ctx, from); err != nil {
+		return err
+	}
+	return p.saveDownwards(ctx, min(from-1, p.top))
+}
+
+// saveUpwards saves the missing blocks from the given height on, lowest first.
+func (p *pass) saveUpwards(ctx context.Context, from block.Height) error {
+	r := p.run
+	for width := block.Height(groupSize); time.Since(p.began) < p.limit; {
+		gap, found := r.saved.lowestGap(api.HeightRange{From: from, To: p.top})
+		if !found {
+			break
+		}
+		group := groupOf(gap.From)
+		if !p.listed[group] {
+			if err := p.readGroup(ctx, group); err != nil {
+				return err
+			}
+			continue
+		}
+		if p.shared && gap.To == p.top && r.justSavedElsewhere(gap.From-1) {
+			break
+		}
+		gap.To = min(gap.To, group+groupSize-1, gap.From+width-1)
+		s, history, err := r.exportSegment(ctx, gap)
+		if err != nil {
+			return err
+		}
+		if s.From > gap.From { // the node has omitted the lowest blocks, so ask for fewer
+			width = (s.To-s.From)*3/4 + 1
+		} else if err := r.putSegment(ctx, s, history); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// justSavedElsewhere reports whether block h is recent, and is the last block that another node has saved. It uses the
+// time of the block rather than of the upload, so that no node relies on a node that is lagging.
+func (r *run) justSavedElsewhere(h block.Height) bool {
+	blockTime, node := r.highest.origin()
+	elapsed := time.Since(blockTime)
+	return r.highest.To == h && node != r.status.ID && 0 <= elapsed && elapsed < r.blocksDueAfter()
+}
+
+// saveDownwards saves the missing blocks up to the given height, highest first. It stops at a missing block that the
+// node does not have either.
+func (p *pass) saveDownwards(ctx context.Context, to block.Height) error {
+	r := p.run
+	for time.Since(p.began) < p.limit {
+		gap, found := r.saved.highestGap(api.HeightRange{From: 1, To: to})
+		if !found {
+			break
+		}
+		group := groupOf(gap.To)
+		if !p.listed[group] {
+			if err := p.readGroup(ctx, group); err != nil {
+				return err
+			}
+			continue
+		}
+		if gap.From = max(gap.From, group, r.status.Blocks.From); gap.To < gap.From {
+			break
+		}
+		s, history, err := r.exportSegment(ctx, gap)
+		if err != nil {
+			return err
+		}
+		if err := r.putSegment(ctx, s, history); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readGroup lists the segments of one group, and updates run.saved to match their names. It ignores a segment that
+// claims blocks which this node has not seen yet: if that name were bogus, those blocks would never be saved.
+func (p *pass) readGroup(ctx context.Context, group block.Height) error {
+	r := p.run
+	segments, _, err := listSegments(ctx, r.Store, r.result.Prefix, group)
+	if err != nil {
+		return err
+	}
+	var found []api.HeightRange
+	for _, s := range segments {
+		if s.To <= max(p.top, r.status.Blocks.To) {
+			found = append(found, s.HeightRange)
+			r.noteSegment(s)
+		}
+	}
+	r.saved = r.saved.without(api.HeightRange{From: group, To: group + groupSize - 1}).with(found...)
+	p.listed[group] = true
+	return nil
+}
+
+func (r *run) noteSegment(s segment) {
+	if s.To > r.highest.To {
+		r.highest = s
+	}
+}
+
+// exportSegment reads the highest blocks of a range from the node. The node limits the size of its response, so the
+// segment may not cover the whole range.
+func (r *run) exportSegment(ctx context.Context, blocks api.HeightRange) (segment, *bytes.Buffer, error) {
+	var history bytes.Buffer
+	var blockTime time.Time
+	err := r.Node.ExportHistory(ctx, &history, blocks)
+	if err == nil {
+		err = archive.ReadHistory(bytes.NewReader(history.Bytes()), func(b archive.OldBlock) error {
+			if blocks.From = b.Height(); blocks.From == blocks.To {
+				blockTime = time.UnixMilli(b.Block.Header.TimeMs)
+			}
+			return nil
+		})
+	}
+	if err != nil {
+		return segment{}, nil, fmt.Errorf("read the blocks up to %d from the node (see its log): %w", blocks.To, err)
+	}
+	name := segmentName(r.result.Prefix, blocks, blockTime, r.status.ID)
+	return segment{name: name, HeightRange: blocks}, &history, nil
+}
+
+// putSegment encrypts a segment and writes it to the store.
+func (r *run) putSegment(ctx context.Context, s segment, history *bytes.Buffer) error {
+	encrypted, err := age.EncryptReader(history, r.Recipient)
+	if err != nil {
+		return err
+	}
+	size, err := put(ctx, r.Store, s.name, encrypted)
+	if err != nil {
+		return err
+	}
+	r.noteSegment(s)
+	r.saved = r.saved.with(s.HeightRange)
+	r.result.Blocks += uint64(s.To-s.From) + 1
+	r.result.Bytes += size
+	return nil
+}

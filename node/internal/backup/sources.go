@@ -1,0 +1,206 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/archive"
+)
+
+// This file traces a cluster's chain back through the prefixes of earlier clusters and earlier backup keys.
+
+// source is a prefix whose blocks up to the height last belong to the chain that is being restored.
+type source struct {
+	prefix string
+	last   block.Height
+}
+
+// states returns the state files under all sources, starting with the selected prefix.
+func (r *Restore) states() (files []stateFile) {
+	for _, src := range r.sources {
+		files = append(files, r.survey.states[src.prefix]...)
+	}
+	return files
+}
+
+// findSources sets r.sources, r.LastSaved, r.Latest and r.signers for the cluster that saved to prefix.
+func (r *Restore) findSources(ctx context.Context, prefix string) (err error) {
+	s := r.survey
+	if _, opens := r.keyFor(prefix); !opens {
+		return fmt.Errorf("%s is encrypted for another backup key", prefix)
+	}
+	if r.LastSaved, err = s.lastSaved(ctx, prefix); err != nil {
+		return err
+	}
+	if r.LastSaved == 0 {
+		return fmt.Errorf("%s contains no backup", prefix)
+	}
+	r.sources = []source{{prefix, r.LastSaved}}
+	var earlier []string
+	for _, other := range slices.Backward(s.prefixesFor(r.opts.Key)) {
+		_, opens := r.keyFor(other)
+		switch {
+		case other == prefix:
+		case formedIn(other) > formedIn(prefix):
+			r.note("%s contains the backups of a later cluster, whose blocks and tokens are not restored", other)
+		case sameCluster(other, prefix):
+			last, err := s.lastSaved(ctx, other)
+			if err != nil {
+				return err
+			}
+			if last > r.LastSaved {
+				r.note("%s, which uses another backup key, contains later blocks (up to %d) and tokens", other, last)
+			}
+			if opens {
+				r.sources = append(r.sources, source{other, r.LastSaved})
+			}
+		case opens && formedIn(other) < formedIn(prefix):
+			earlier = append(earlier, other)
+		}
+	}
+	if len(r.states()) == 0 {
+		return r.findSourcesWithoutState(ctx, prefix, earlier)
+	}
+	if err := r.findLatest(ctx, r.states()); err != nil {
+		return err
+	}
+	r.signers = r.Latest.signers
+	r.addAncestors(earlier)
+	return nil
+}
+
+// findSourcesWithoutState handles a cluster that was lost before it had saved its first state. The key rotation in its
+// first new block (PROTOCOL K5) identifies the earlier cluster whose chain it continues.
+func (r *Restore) findSourcesWithoutState(ctx context.Context, prefix string, earlier []string) error {
+	var files []stateFile
+	for _, other := range earlier {
+		files = append(files, r.survey.states[other]...)
+	}
+	anchor, err := r.firstValid(ctx, files, true) // supplies only the keys from the genesis file
+	if err != nil {
+		return fmt.Errorf("%s contains no state: %w", prefix, err)
+	}
+	var known []block.Signers
+	for _, h := range r.survey.heads {
+		if signers, err := h.signers(anchor.signers); err == nil {
+			known = append(known, signers)
+		}
+	}
+	found := func(_ string, _ *block.Block, signers block.Signers) {
+		known = append(known, signers)
+		if r.signers.Rotations == nil && signers.Newest().Formed == formedIn(prefix) {
+			r.signers = signers
+		}
+	}
+	// The earlier clusters may also have rotated their keys after their last states.
+	for _, other := range slices.Backward(append([]string{prefix}, earlier...)) {
+		if err := r.scanRotations(ctx, other, r.survey.highestState(other)+1, known, found); err != nil {
+			return err
+		}
+	}
+	if r.signers.Rotations == nil {
+		return fmt.Errorf("%s contains no state, and no new block that continues an earlier prefix: pass the "+
+			"previous prefix to --from", prefix)
+	}
+	r.addHead(prefix, anchor.Zero.Hash(), r.signers)
+	r.addAncestors(earlier)
+	return r.findLatest(ctx, r.states())
+}
+
+// addHead makes a key list from saved blocks count like the key list in the head of a state.
+func (r *Restore) addHead(name string, genesis block.Hash, signers block.Signers) {
+	r.survey.heads = append(r.survey.heads, namedHead{newHead(r.opts.Key.Source, genesis, signers.Rotations), name})
+}
+
+// addAncestors adds those of the given prefixes whose clusters contributed to the chain, each up to the height at
+// which the next cluster took over.
+func (r *Restore) addAncestors(prefixes []string) {
+	for _, prefix := range prefixes {
+		var previous uint64
+		for _, rotation := range r.signers.Rotations {
+			if previous == formedIn(prefix) && rotation.Formed != previous {
+				r.sources = append(r.sources, source{prefix, min(rotation.From-1, r.LastSaved)})
+			}
+			previous = rotation.Formed
+		}
+	}
+}
+
+// findRevocations looks for root-key grants in the blocks that no state covers yet, and completes r.signers. Without
+// this, a stolen key could extend the chain past its revocation.
+//
+// An ordinary rotation in those blocks is not trusted in advance, because an attacker could forge it in order to make
+// the genuine blocks look forged. The replay reports that case as a fork.
+func (r *Restore) findRevocations(ctx context.Context) error {
+	s, prefix := r.survey, r.sources[0].prefix
+	from := r.signers.Newest().From
+	if sameCluster(r.Latest.Name, prefix) {
+		from = r.Latest.Block.Header.Height
+	}
+	record := func(segment string, b *block.Block, signers block.Signers) {
+		if signers.Newest().Serial > signersBelow(signers, b.Header.Height).Newest().Serial {
+			r.addHead(segment, b.Header.Genesis, signers)
+		}
+	}
+	if err := r.scanRotations(ctx, prefix, from+1, []block.Signers{r.signers}, record); err != nil {
+		return err
+	}
+	if err := s.checkSigner(r.Latest, r.opts.Rotations); errors.Is(err, ErrRevoked) && r.opts.AcceptRevoked {
+		r.note("the config and tokens come from a state that the holder of a revoked key may have forged: review them")
+	} else if err != nil {
+		return fmt.Errorf("%s: %w", r.Latest.Name, err)
+	}
+	// Merge ignores a list that is invalid or conflicts, both of which checkSigner has reported.
+	genesis := r.Latest.Zero.Hash()
+	r.signers, _ = r.signers.Merge(genesis, r.opts.Rotations)
+	for _, h := range s.heads {
+		if other, err := h.signers(r.signers); err == nil && sameCluster(h.state, prefix) {
+			r.signers, _ = r.signers.Merge(genesis, other.Rotations)
+		}
+	}
+	return nil
+}
+
+// scanRotations reads the segments of a prefix from the given height on. It calls found for each valid key
+// rotation that continues one of the known key lists, or a list that it has found before.
+func (r *Restore) scanRotations(ctx context.Context, prefix string, from block.Height, known []block.Signers,
+	found func(segment string, b *block.Block, signers block.Signers),
+) error {
+	seen := map[block.Signature]bool{}
+	follow := func(segment string, b archive.OldBlock) {
+		for _, signers := range known {
+			next := chain.FollowSigners(signersBelow(signers, b.Height()), b.Block)
+			if rotation := next.Newest(); rotation.From == b.Height() && !seen[rotation.Acceptance] {
+				seen[rotation.Acceptance] = true
+				known = append(slices.Clip(known), next)
+				found(segment, b.Block, next)
+			}
+		}
+	}
+	segments, err := r.listSegments(ctx, []source{{prefix, r.LastSaved}}, from)
+	if err != nil {
+		return err
+	}
+	for _, segment := range segments {
+		blocks, err := r.readAscending(ctx, segment)
+		if err != nil {
+			return err
+		}
+		for _, b := range blocks {
+			follow(segment.name, b)
+		}
+	}
+	return nil
+}
+
+// signersBelow returns the key list without its rotations at or above height h.
+func signersBelow(signers block.Signers, h block.Height) block.Signers {
+	for len(signers.Rotations) > 0 && signers.Newest().From >= h {
+		signers.Rotations = signers.Rotations[:len(signers.Rotations)-1]
+	}
+	return signers
+}

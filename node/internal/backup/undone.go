@@ -1,0 +1,116 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/recovery"
+)
+
+// This file keeps a restore from bringing back the blocks that a later cluster has abandoned (PROTOCOL F10).
+
+// ErrUndone is returned when a restore would include blocks that a later restore or recovery has abandoned.
+var ErrUndone = errors.New("a later restore or recovery has undone these blocks")
+
+func markerName(prefix string, from block.Height) string {
+	return fmt.Sprintf("%s/undone/%012d", prefix, from)
+}
+
+// markedUndone returns the lowest height from which the blocks under a prefix are marked as undone, or 0.
+func markedUndone(ctx context.Context, store Store, prefix string) (from block.Height, _ error) {
+	names, err := store.List(ctx, prefix+"/undone")
+	for _, name := range names {
+		if h := parseHeight(name); h > 0 && markerName(prefix, h) == prefix+"/undone/"+name {
+			from = min(cmp.Or(from, h), h)
+		}
+	}
+	return from, err
+}
+
+// MarkUndone records in the store that a rollback has taken effect. It gives up after ten seconds.
+func MarkUndone(ctx context.Context, store Store, rollback *recovery.Rollback) error {
+	const text = "A restore has undone the blocks under this prefix, from the height in this file's name on.\n"
+	return withStoreTimeout(ctx, func(ctx context.Context) (err error) {
+		for _, marker := range rollback.Markers {
+			err = errors.Join(err, store.Put(ctx, marker, strings.NewReader(text)))
+		}
+		return err
+	})
+}
+
+// checkUndone returns the lowest height at which a later cluster has left the restored chain, or the maximum height if
+// none has. It returns ErrUndone if the restore has reached that height without the operator's consent.
+func (r *Restore) checkUndone(ctx context.Context) (block.Height, error) {
+	s, own := r.survey, r.state.Signers()
+	// Only what happened after the selected cluster counts, because that cluster may have brought undone blocks back.
+	// Its keys must confirm the term in its prefix, since anyone can copy files to a new prefix.
+	selected := max(own.Newest().Formed, min(formedIn(r.sources[0].prefix), r.signers.Newest().Formed))
+	from, evidence := block.Height(math.MaxUint64), ""
+	for _, prefix := range s.prefixesFor(r.opts.Key) {
+		if formedIn(prefix) != selected {
+			continue
+		}
+		h, err := markedUndone(ctx, s.store, prefix)
+		if err != nil {
+			return 0, unreadable(err)
+		}
+		if h != 0 && h < from {
+			from, evidence = h, markerName(prefix, h)
+		}
+	}
+	for _, h := range s.heads {
+		other, err := h.signers(own)
+		if err != nil || other.Newest().Formed <= selected {
+			continue
+		}
+		if fork := forkHeight(own, other); fork < from {
+			from, evidence = fork, h.state
+		}
+	}
+	if r.state.Height() < from || r.opts.AcceptUndone {
+		return from, nil
+	}
+	return 0, fmt.Errorf("blocks %d to %d: %w, as %s shows: restore the later cluster's prefix or, if it has none, "+
+		"use `--to %d` (only `--force undone` brings the blocks back)",
+		from, r.state.Height(), ErrUndone, evidence, from-1)
+}
+
+// forkHeight returns the height of the first rotation that only one of two key lists contains, or the maximum height
+// if the lists are equal.
+func forkHeight(a, b block.Signers) block.Height {
+	x, y := a.Rotations, b.Rotations
+	for len(x) > 0 && len(y) > 0 && x[0].Acceptance == y[0].Acceptance {
+		x, y = x[1:], y[1:]
+	}
+	height := block.Height(math.MaxUint64)
+	for _, rest := range [][]block.Rotation{x, y} {
+		if len(rest) > 0 {
+			height = min(height, rest[0].From)
+		}
+	}
+	return height
+}
+
+// rollback describes the blocks that this restore deliberately gives up, or returns nil if there are none. fork is the
+// result of checkUndone.
+func (r *Restore) rollback(fork block.Height) *recovery.Rollback {
+	rollback := &recovery.Rollback{From: r.state.Height() + 1}
+	served := r.state.Signers().Newest().Formed
+	for _, prefix := range r.survey.prefixesFor(r.opts.Key) {
+		switch formed := formedIn(prefix); {
+		case formed == served && r.opts.To.isSet():
+			rollback.Markers = append(rollback.Markers, markerName(prefix, rollback.From))
+		case formed > served && (r.opts.To.isSet() || fork <= rollback.From):
+			rollback.Markers = append(rollback.Markers, markerName(prefix, min(fork, rollback.From)))
+		}
+	}
+	if len(rollback.Markers) == 0 && !r.opts.To.isSet() {
+		return nil
+	}
+	return rollback
+}

@@ -1,0 +1,67 @@
+package command
+
+import (
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
+)
+
+func TestStatusShowsPendingRestart(t *testing.T) {
+	s := newSite(t, 1)
+	s.start()
+	until(t, s.on(0, "status"), "OK: ")
+	awaitPending := func(want ...string) {
+		t.Helper()
+		eventually(t, "the pending restart is reported", func() bool {
+			var r operator.Report
+			_, out, _ := baton(t, s.on(0, "status --json")...)
+			clitest.ReadJSON(t, out, &r)
+			return len(r.Nodes) == 1 && slices.Equal(r.Nodes[0].PendingRestart, want)
+		})
+	}
+
+	// The node detects the changed config file without a reload, and does not apply the change by itself.
+	s.set(0, "log.level", "warn", "retention.period", "168h")
+	awaitPending("retention.period")
+	until(t, s.on(0, "status"), "OK: ", "needs a restart: retention.period", "exit 0")
+	clitest.MustHave(t, s.good(s.on(0, "reload")...), "changed: log.level")
+	s.set(0, "retention.period", "off")
+	awaitPending()
+
+	// A reload also compares the contents of files.
+	s.good("key", "new", "--out", s.file(0, "keys/app.json"))
+	s.set(0, "keys.app", "keys/app.json")
+	awaitPending("keys.app")
+	s.stop()
+	s.start()
+	until(t, s.on(0, "reload"), "nothing changed")
+	awaitPending()
+	s.must(os.Remove(s.file(0, "keys/app.json")))
+	s.good("key", "new", "--out", s.file(0, "keys/app.json"))
+	s.good(s.on(0, "reload")...)
+	awaitPending("keys.app")
+}
+
+func TestRepeatedBootstrapAndAdd(t *testing.T) {
+	s := newSite(t, 1)
+	s.start()
+	s.pay()
+	s.backUp(0) // a backup prevents a first bootstrap, but repeating the command must still succeed
+	clitest.MustHave(t, s.good(s.on(0, "bootstrap --json")...), `"changed": false`)
+
+	host, out := ownHost(), s.file(1, "")
+	add := s.on(0, "member add --json --id node2 --host "+host+" --out "+out)
+	until(t, add, `"changed": true`, "exit 0")
+	key := s.good("key", "show", "--key", s.file(1, "keys/node.json"))
+	until(t, add, `"changed": false`, "exit 0")
+	clitest.MustHave(t, s.good(s.on(0, "member list")...), "invited, not joined yet  key "+key)
+	until(t, s.on(0, "member add --id node2 --host "+ownHost()+" --out "+out), "not empty", "exit 1")
+
+	s.startNode(1)
+	until(t, s.on(0, "member add --id node2 --host "+host+" --out "+out), "already been added", "exit 0")
+	until(t, s.on(0, "member add --id node2 --host "+ownHost()+" --out "+out), "is a member at", "exit 1")
+	until(t, s.on(0, "member add --id node2 --host "+host+" --out "+t.TempDir()), "already been added", "exit 0")
+}

@@ -1,0 +1,243 @@
+package command
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+
+	"filippo.io/age"
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/backup"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/internal/recovery"
+)
+
+func newKeyBackupCmd(p *Program) *cobra.Command {
+	var genesis, out string
+	cmd := &cobra.Command{
+		Use: "backup --genesis FILE --out FILE", Short: "Generate the key that decrypts backups", Args: cobra.NoArgs,
+		Long: "backup generates a backup key, writes it to an age identity file, and prints the public key to use\n" +
+			"as backup.recipient. The file also records a hash of the genesis file, which restore uses to tell\n" +
+			"this chain's backups from forged ones.\n\n" +
+			"Keep the file offline. No node needs it, but no backup can be restored without it.",
+		Example: "  baton key backup --genesis cluster/genesis.json --out backup.key",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			g, err := p.LoadGenesis(genesis)
+			if err != nil {
+				return err
+			}
+			source, err := p.genesisSource(g)
+			if err != nil {
+				return err
+			}
+			data, recipient := config.NewBackupKey(source)
+			if err := createSecret(out, data); err != nil {
+				return err
+			}
+			return output.Text(cmd, "%s\n", recipient)
+		},
+	}
+	flagset.RequireString(cmd, &genesis, "genesis", "genesis.json of the chain (required)")
+	flagset.RequireString(cmd, &out, "out", "file to write (required)")
+	return cmd
+}
+
+// genesisSource returns the hash of the genesis file, which identifies the chain that a backup belongs to.
+func (p *Program) genesisSource(g *chain.Genesis) (block.Hash, error) {
+	executor, err := chain.New(g, p.Apps...)
+	if err != nil {
+		return block.Hash{}, err
+	}
+	return executor.GenesisSource(), nil
+}
+
+// openStore opens the backup store at a directory path or an s3:// URL. If location comes from backup.to, c is the
+// config that contains it; otherwise c is nil.
+func (p *Program) openStore(location string, c *config.Config) (backup.Store, error) {
+	if !settings.IsBucketURL(location) {
+		if c != nil {
+			location = c.Resolve(location)
+		}
+		return backup.Dir(location), nil
+	}
+	stores := modulesWith[ObjectStore](p)
+	if len(stores) == 0 {
+		return nil, operator.MissingModule(location, "s3")
+	}
+	options, err := config.ObjectStoreOptions(c, os.Getenv)
+	if err != nil {
+		return nil, err
+	}
+	return stores[0].OpenBucket(location, options)
+}
+
+func newBackupCmd(p *Program) *cobra.Command {
+	var node backupNode
+	var job backup.Job
+	cmd := &cobra.Command{
+		Use: "backup", Short: "Back up the state and new blocks", Args: cobra.NoArgs,
+		Long: "backup saves the new blocks and a full state snapshot of a running processor to backup.to, which\n" +
+			"is a directory or s3://BUCKET/PATH. The snapshot includes the genesis file, the config, the member\n" +
+			"list and the keys that all processors share, but not the node key. Everything is\n" +
+			"encrypted for backup.recipient. The cluster must have a leader.\n\n" +
+			"The store keeps the 12 states with the greatest heights, plus one per hour for the last 24 hours\n" +
+			"and one per day for the last backup.keep days. Blocks are never deleted, and neither is anything\n" +
+			"saved before a recovery.\n\n" +
+			"baton-backup.timer runs `backup --scheduled` on every node every minute. One node then saves the\n" +
+			"new blocks, even while it exports a state. A state is saved about every five minutes, and after a\n" +
+			"processor key rotation, an upgrade or a restart. Large states are saved less often, so that backups\n" +
+			"use at most a tenth of a CPU core. A run fails if it makes no progress for 30 minutes.",
+		Example: "  baton backup",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := node.prepare(&job); err != nil {
+				return backup.Fail(cmd.Context(), &node, err)
+			}
+			to := strings.TrimSuffix(node.config.Backup.To, "/")
+			res, err := job.Run(cmd.Context())
+			if err != nil {
+				return fmt.Errorf("backup to %s: %w", to, err)
+			}
+			p.warn(cmd, res.Warnings)
+			return output.Result(cmd, node.asJSON, res, "%s%s", backupText(to, &res),
+				output.Lines("removed ", res.Removed))
+		},
+	}
+	node.add(cmd, p)
+	cmd.Flags().BoolVar(&job.Scheduled, "scheduled", false,
+		"save only what is due, and a state only if this node is caught up")
+	cmd.Flags().DurationVar(&job.Interval, "interval", backup.Interval, "time between states, for tests")
+	cmd.Flags().DurationVar(&job.BlockInterval, "block-interval", backup.BlockInterval,
+		"interval of the backup timer, for tests")
+	cobra.CheckErr(cmd.Flags().MarkHidden("block-interval"))
+	cobra.CheckErr(cmd.Flags().MarkHidden("interval"))
+	cmd.Flags().BoolVar(&job.Recheck, "recheck", false,
+		"check that backup.to contains every block, and save any that are missing")
+	cmd.AddCommand(newBackupVerifyCmd(p), newBackupBlocksCmd(p))
+	return cmd
+}
+
+func backupText(to string, res *backup.Result) string {
+	switch {
+	case res.State != "":
+		return fmt.Sprintf("backed up to %s/%s: %v\n", to, res.State, res.Newest)
+	case res.Blocks > 0:
+		return fmt.Sprintf("backed up to %s/%s: %s\n", to, res.Prefix, output.Count(res.Blocks, "block", "blocks"))
+	}
+	return "no backup is due on this node\n"
+}
+
+// warn prints warnings to stderr.
+func (p *Program) warn(cmd *cobra.Command, warnings []string) {
+	cmd.PrintErr(output.Lines(fmt.Sprintf("%s: warning: ", p.Program), warnings))
+}
+
+// backupNode implements [backup.Node] for the running node that --config selects, using its admin socket.
+type backupNode struct {
+	adminFlags
+	config *config.Config
+}
+
+// prepare loads the node's config and fills in the job's store, recipient, retention and chain.
+func (n *backupNode) prepare(job *backup.Job) (err error) {
+	p := n.program
+	if n.config, err = p.Load(n.ConfigFile); err != nil {
+		return err
+	}
+	section := n.config.Backup
+	if section.To == "" || section.Recipient == "" {
+		return fmt.Errorf("%s must set both backup.to and backup.recipient: see BACKUP.md", n.ConfigFile)
+	}
+	g, err := p.LoadGenesis(n.config.Paths().Genesis)
+	if err != nil {
+		return err
+	}
+	job.Node = n
+	job.KeepDays = section.Keep
+	if job.Recipient, err = age.ParseX25519Recipient(section.Recipient); err != nil {
+		return err
+	}
+	if job.Source, err = p.genesisSource(g); err != nil {
+		return err
+	}
+	job.Store, err = p.openStore(section.To, n.config)
+	return err
+}
+
+func (n *backupNode) BackupStatus(ctx context.Context) (s api.BackupStatus, err error) {
+	err = n.Call(ctx, http.MethodGet, "/backup", nil, &s)
+	return s, err
+}
+
+func (n *backupNode) RecordBackup(ctx context.Context, r api.BackupRecord) error {
+	return n.Call(ctx, http.MethodPost, "/backup", r, &struct{}{})
+}
+
+func (n *backupNode) ExportState(ctx context.Context, w io.Writer) error {
+	return n.download(ctx, w, "/backup/state")
+}
+
+func (n *backupNode) ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error {
+	return n.download(ctx, w, fmt.Sprintf("/history?from=%d&to=%d", blocks.From, blocks.To))
+}
+
+func (n *backupNode) download(ctx context.Context, w io.Writer, path string) error {
+	return admin.Ask(ctx, n.config.ID, n.config.Paths().DataDir, http.MethodGet, path, nil, func(r io.Reader) error {
+		_, err := io.Copy(w, r)
+		return err
+	})
+}
+
+// Manifest implements [backup.Node]. It rereads the node's files, because the processor key may have been rotated
+// since the backup started.
+func (n *backupNode) Manifest(ctx context.Context) (*backup.Manifest, error) {
+	files, cfg, err := n.program.openRecovery(n.ConfigFile)
+	if err != nil {
+		return nil, err
+	}
+	origin, errOrigin := recovery.AskOrigin(ctx, cfg)
+	bundle, errBundle := files.Bundle()
+	if err := errors.Join(errOrigin, errBundle); err != nil {
+		return nil, err
+	}
+	m := &backup.Manifest{Origin: origin, Genesis: bundle.Genesis}
+	m.Files, err = json.Marshal(bundle)
+	return m, err
+}
+
+// refuseBackedUp returns an error if the backup store in the given config file contains a backup of this chain, or
+// cannot be read. Bootstrap uses it as evidence that the chain has run before.
+func (p *Program) refuseBackedUp(ctx context.Context, file string) error {
+	files, err := p.Open(file)
+	if err != nil || files.Config.Backup.To == "" {
+		return err
+	}
+	to := files.Config.Backup.To
+	source, errSource := p.genesisSource(files.Genesis)
+	store, errStore := p.openStore(to, files.Config)
+	var survey *backup.Survey
+	if err = errors.Join(errSource, errStore); err == nil {
+		survey, err = backup.NewSurvey(ctx, store, source)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot check whether backup.to contains a backup of this chain: %w", err)
+	}
+	if len(survey.Prefixes) > 0 {
+		return fmt.Errorf("%s contains a backup of this chain in %s: restore it instead, see BACKUP.md",
+			to, survey.Prefixes[0])
+	}
+	return nil
+}

@@ -1,0 +1,102 @@
+package command
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/internal/health"
+)
+
+// nodeCheck implements the `check` command. Exactly one of stop and voter is set to a node ID.
+type nodeCheck struct {
+	admin       adminFlags
+	stop, voter string
+	wait        time.Duration
+}
+
+func newCheckCmd(p *Program) *cobra.Command {
+	var c nodeCheck
+	cmd := &cobra.Command{
+		Use: "check (--stop ID | --voter ID)", Short: "Check whether a node is safe to stop, or is a healthy voter",
+		Args: cobra.NoArgs,
+		Long: "check --stop ID queries all members, and succeeds if the chain would keep running without that\n" +
+			"node: there is a leader, and the other voters that respond, have caught up and can store blocks\n" +
+			"still form a majority. A full disk or a missing application version does not count against the\n" +
+			"other voters if ID has the same problem. check reserves nothing, so two operators who check at the\n" +
+			"same time may both succeed. Check and stop one machine at a time (in Ansible, use serial: 1).\n\n" +
+			"check --stop also fails if the node might not start again, because its data disk has less than\n" +
+			"48 MiB free or a disk is failing. On the node's own machine, it also validates the config, the\n" +
+			"keys and the listen addresses.\n\n" +
+			"check --voter ID succeeds if there is a leader, and ID is a voter that has caught up and can store\n" +
+			"blocks. Use it after starting a node. Unlike `baton status --wait`, it ignores the other nodes, as\n" +
+			"well as warnings that do not affect voting, such as a failed backup or an expiring certificate.",
+		Example: "  baton check --stop node2 --wait 5m\n  baton check --voter node2 --wait 5m",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			switch {
+			case (c.stop == "") == (c.voter == ""):
+				return errors.New("specify exactly one of --stop and --voter")
+			case c.stop != "":
+				return c.checkStop(cmd)
+			}
+			return c.checkVoter(cmd)
+		},
+	}
+	c.admin.add(cmd, p)
+	cmd.Flags().StringVar(&c.stop, "stop", "", "id of the node that you want to stop")
+	cmd.Flags().StringVar(&c.voter, "voter", "", "id of the node that should be a healthy voter")
+	cmd.Flags().DurationVar(&c.wait, "wait", 0, "how long to wait for the check to succeed")
+	return cmd
+}
+
+// await polls the cluster until test succeeds for node id, or until --wait expires. With --json, it prints the outcome
+// under the key field, unless no member responded.
+func (c *nodeCheck) await(cmd *cobra.Command, id, field string, test func(*api.Cluster, string) error,
+) (*api.Cluster, error) {
+	view, err := c.admin.AwaitSafe(cmd.Context(), c.wait, func(view *api.Cluster) error { return test(view, id) })
+	if c.admin.asJSON && view != nil {
+		result := map[string]any{"id": id, field: err == nil}
+		if err != nil {
+			result["reason"] = err.Error()
+		}
+		err = errors.Join(err, output.JSON(cmd, result))
+	}
+	return view, err
+}
+
+func (c *nodeCheck) checkStop(cmd *cobra.Command) error {
+	view, err := c.await(cmd, c.stop, "may_stop", func(view *api.Cluster, id string) error {
+		if err := health.MayStop(view, id); err != nil {
+			return err
+		}
+		return c.admin.CheckRestart(cmd.Context(), id)
+	})
+	if err != nil {
+		return fmt.Errorf("do not stop %s now: %w", c.stop, err)
+	}
+	if c.admin.asJSON {
+		return nil
+	}
+	m, _ := operator.MemberOf(view, c.stop)
+	left := health.CountVoters(view)
+	if m.Voter && m.Alive && !m.Empty {
+		left.Silent = append(left.Silent, m)
+	}
+	return output.Text(cmd, "%s is safe to stop; that leaves %v\n", health.Name(m.ID, m.Addr), left)
+}
+
+func (c *nodeCheck) checkVoter(cmd *cobra.Command) error {
+	view, err := c.await(cmd, c.voter, "healthy_voter", health.HealthyVoter)
+	if err != nil {
+		return fmt.Errorf("%s is not a healthy voter: %w", c.voter, err)
+	}
+	if c.admin.asJSON {
+		return nil
+	}
+	return output.Text(cmd, "%s is a healthy voter: %v\n", c.voter, health.CountVoters(view))
+}

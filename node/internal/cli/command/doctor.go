@@ -1,0 +1,47 @@
+package command
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/doctor"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+)
+
+func newDoctorCmd(p *Program) *cobra.Command {
+	var (
+		admin adminFlags
+		as    string
+	)
+	cmd := &cobra.Command{
+		Use: "doctor", Short: "Test the machines and the network between them", Args: cobra.NoArgs,
+		Long: "doctor checks the permissions of this node's files. It then asks every running node to measure its\n" +
+			"fsync latency and clock offset, and to test its connection to every other node: both ports, TCP\n" +
+			"and UDP, the round-trip time, and full-size packets. This works even without a leader. Finally,\n" +
+			"doctor recommends a value for raftify.performance.\n\n" +
+			"The exit status is 0 if all tests pass, 1 if there is a warning, and 2 if a test fails.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			d, err := doctor.Examine(cmd.Context(), &admin.Node, as)
+			if err != nil {
+				return err
+			}
+			if err := output.Result(cmd, admin.asJSON, d, "%s", p.withName(diagnosisText(d))); err != nil {
+				return err
+			}
+			return exitWith(d.Level)
+		},
+	}
+	admin.add(cmd, p)
+	addUser(cmd, &as)
+	return cmd
+}
+
+// diagnosisText formats the findings of `doctor` as a table.
+func diagnosisText(d *doctor.Diagnosis) string {
+	marks := map[api.Level]string{api.LevelOK: "ok", api.LevelWarning: "WARN", api.LevelCritical: "FAIL"}
+	var rows [][]string
+	for _, f := range d.Findings {
+		rows = append(rows, []string{marks[f.Level], f.Subject, f.Text})
+	}
+	return table(rows)
+}

@@ -1,0 +1,92 @@
+package command
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
+)
+
+// hasDefault is the annotation that marks a --config or --api flag as added by addConfig or [APIFlags]. An
+// application's command may define its own flags with these names, which must not receive our defaults.
+const hasDefault = "default-config"
+
+// addConfig adds the --config flag. When the command runs, *file is empty only if another flag, such as --api, selects
+// the node or chain; see useDefaultConfig.
+func addConfig(cmd *cobra.Command, file *string) {
+	cmd.Flags().StringVar(file, "config", "", "the node's config `FILE` (default /etc/baton/config.json)")
+	cobra.CheckErr(cmd.Flags().SetAnnotation("config", hasDefault, []string{}))
+}
+
+// chainSelectors returns the names of the flags that select a node or a chain.
+func chainSelectors() []string {
+	return []string{"config", "api", "data-dir", "genesis", "processor-key"}
+}
+
+// useDefaultConfig defaults --config to the config file of the packaged service, unless the user has selected a node
+// or chain with another flag.
+func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
+	flags := cmd.Flags()
+	if f := flags.Lookup("config"); f == nil || f.Annotations[hasDefault] == nil {
+		return nil
+	}
+	selectors := slices.DeleteFunc(chainSelectors(), func(name string) bool { return flags.Lookup(name) == nil })
+	if slices.ContainsFunc(selectors, flags.Changed) {
+		return nil
+	}
+	if !hasInstalledNode() {
+		if f := flags.Lookup("api"); f != nil && f.Annotations[hasDefault] != nil {
+			return fmt.Errorf("%s does not exist, and `%s dev` is not running: use --%s",
+				config.ServiceConfig, p.Name, strings.Join(selectors, " or --"))
+		}
+		return fmt.Errorf("%s does not exist: run this on a machine with the files of a node, or use --%s",
+			config.ServiceConfig, strings.Join(selectors, " or --"))
+	}
+	return flags.Set("config", config.ServiceConfig)
+}
+
+// adminFlags are the flags of commands that operate on a local node, through package operator or the node's admin
+// socket.
+type adminFlags struct {
+	operator.Node
+	program *Program
+	asJSON  bool
+}
+
+func (f *adminFlags) add(cmd *cobra.Command, p *Program) {
+	f.program = p
+	f.Binary = &p.Binary
+	addConfig(cmd, &f.ConfigFile)
+	cmd.Flags().DurationVar(&f.Timeout, "timeout", 40*time.Second, "how long to wait for the node's response")
+	flagset.AddJSON(cmd, &f.asJSON)
+}
+
+// addPassphrase adds the --passphrase-from flag. There is no flag for the passphrase itself, because other users could
+// read it in the process list.
+func addPassphrase(cmd *cobra.Command, from *string) {
+	cmd.Flags().StringVar(from, "passphrase-from", "",
+		"source of the passphrase: file:PATH, env:NAME or credential:NAME (default: $BATON_KEYS_PASSPHRASE, "+
+			"or the source configured for the key's node)")
+}
+
+func addUser(cmd *cobra.Command, name *string) {
+	cmd.Flags().StringVar(name, "user", "",
+		"user that runs the node (default: the user of its systemd unit, or the current user)")
+}
+
+func addGenesisHash(cmd *cobra.Command, hash *string) {
+	cmd.Flags().StringVar(hash, "genesis-hash", "",
+		"hash of the chain's block 0 (default: derived from the genesis file, if possible)")
+}
+
+// addKeys adds the --keys flag, which supplies the chain's known processor key rotations.
+func addKeys(cmd *cobra.Command, file *operator.KeysFile) {
+	cmd.Flags().StringVar((*string)(file), "keys", "",
+		"saved response of /v1/keys, used to reject anything signed by a processor key after it was replaced")
+}

@@ -1,0 +1,106 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/admin"
+)
+
+// APIFlags are the flags that select the nodes to which a command sends API requests.
+type APIFlags struct {
+	program *Program
+	urls    []string
+	config  string
+	token   TokenFlag
+	timeout time.Duration
+	chain   client.Chain  // the parts of the chain's identity that the user supplied
+	signers block.Signers // set by commands that verify block signatures
+}
+
+// Add registers the flags on cmd. If withConfig is true, --config can be used instead of --api. Commands for account
+// holders pass false, because those users do not run a node.
+func (f *APIFlags) Add(cmd *cobra.Command, p *Program, withConfig bool, timeout time.Duration) {
+	f.program = p
+	cmd.Flags().StringSliceVar(&f.urls, "api", nil,
+		"API addresses of one or more nodes: http://host:port[,...] (default: the chain of a running dev command)")
+	cobra.CheckErr(cmd.Flags().SetAnnotation("api", hasDefault, []string{}))
+	cmd.Flags().DurationVar(&f.timeout, "timeout", timeout, "how long to retry")
+	f.token.Add(cmd, p)
+	if withConfig {
+		addConfig(cmd, &f.config)
+		cmd.MarkFlagsMutuallyExclusive("api", "config")
+	} else {
+		cobra.CheckErr(cmd.MarkFlagRequired("api"))
+	}
+}
+
+// Open returns a client for the selected nodes, and a context that expires after --timeout. The caller must call done.
+func (f *APIFlags) Open(parent context.Context) (ctx context.Context, c *client.Client, done func(), err error) {
+	if f.timeout <= 0 {
+		return nil, nil, nil, fmt.Errorf("--timeout is %v: want more than 0s", f.timeout)
+	}
+	urls, opts := f.urls, client.Options{Chain: f.chain, Signers: f.signers}
+	if f.config != "" {
+		// Use the admin socket, which works without a token, a certificate or network access.
+		cfg, err := f.program.Load(f.config)
+		if err != nil {
+			return nil, nil, nil, err
+		}
+		urls = []string{"http://admin"}
+		opts.HTTP = admin.Client(cfg.Paths().DataDir)
+	} else if opts.Token, err = f.token.Secret(); err != nil {
+		return nil, nil, nil, err
+	}
+	c, err = client.New(urls, opts)
+	if err != nil {
+		return nil, nil, nil, fmt.Errorf("--api: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(parent, f.timeout)
+	return ctx, c, func() { cancel(); c.Close() }, nil
+}
+
+// Bridges returns the bridges of the chain.
+func (f *APIFlags) Bridges(ctx context.Context) (api.Bridges, error) {
+	ctx, c, done, err := f.Open(ctx)
+	if err != nil {
+		return api.Bridges{}, err
+	}
+	defer done()
+	return c.Bridges(ctx)
+}
+
+// TokenFlag is the --token flag, which supplies a bearer token for the API.
+type TokenFlag struct {
+	program *Program
+	text    string
+}
+
+// Add registers the flag on cmd.
+func (f *TokenFlag) Add(cmd *cobra.Command, p *Program) {
+	f.program = p
+	cmd.Flags().StringVar(&f.text, "token", "",
+		"API token, or file:PATH to keep it out of the process list (default $"+config.EnvName("token")+")")
+}
+
+// Secret returns the token from the flag or the environment, or "" if neither is set.
+func (f *TokenFlag) Secret() (string, error) {
+	text := cmp.Or(f.text, os.Getenv(config.EnvName("token")))
+	if text == "" {
+		return "", nil
+	}
+	secret, err := f.program.Token(text)
+	if err != nil {
+		return "", fmt.Errorf("--token: %w", err)
+	}
+	return secret, nil
+}

@@ -1,0 +1,110 @@
+package command
+
+import (
+	"errors"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/cli/clitest"
+)
+
+// withCommands is an application that adds its own commands.
+type withCommands struct{ chain.Ledger }
+
+func (withCommands) Commands() []*cobra.Command {
+	run := func(*cobra.Command, []string) {}
+	return []*cobra.Command{
+		{Use: "prices", Run: run},
+		{Use: "status", Run: run},
+		{Use: "refund", Run: run, GroupID: GroupTroubleshooting},
+		{Use: "invoice", Run: run, GroupID: "Accounting"},
+	}
+}
+
+// Every command belongs to a group. Otherwise cobra would list it under an extra heading.
+func TestHelpHasGroups(t *testing.T) {
+	const common = "Usage, Getting started, Administration, Troubleshooting, Disaster recovery, Applications, "
+	for _, tt := range []struct {
+		program  *Program
+		headings string
+		groups   map[string]string
+	}{
+		{batonProgram(), common + "Modules, Flags", map[string]string{
+			"demo": GroupGettingStarted, "bridge": GroupModules,
+		}},
+		{New("bare", nil, chain.Ledger{}), common + "Flags", map[string]string{"recover": GroupDisasterRecovery}},
+		{New("shop", allModules, withCommands{}), common + "Modules, Accounting, Flags", map[string]string{
+			"prices": GroupApplications, "status": GroupAdministration, "refund": GroupTroubleshooting,
+			"invoice": "Accounting",
+		}},
+	} {
+		help := clitest.Good(t, tt.program, "--help")
+		var headings []string
+		sections := map[string]string{}
+		for _, m := range regexp.MustCompile(`(?m)^(\w.*):$((?:\n .*)*)`).FindAllStringSubmatch(help, -1) {
+			headings = append(headings, m[1])
+			sections[m[1]] = m[2]
+		}
+		if strings.Join(headings, ", ") != tt.headings {
+			t.Errorf("want the headings %s in:\n%s", tt.headings, help)
+		}
+		for name, group := range tt.groups {
+			clitest.MustHave(t, sections[group], "\n  "+name+" ")
+		}
+	}
+}
+
+// Every command in the "Getting started" and "Administration" groups has an example, and every example is a valid
+// invocation of its command.
+func TestExamples(t *testing.T) {
+	for _, p := range []*Program{batonProgram(), New("shop", nil, chain.Ledger{})} {
+		var walk func(cmd *cobra.Command, needed bool)
+		walk = func(cmd *cobra.Command, needed bool) {
+			needed = needed || cmd.GroupID == GroupGettingStarted || cmd.GroupID == GroupAdministration
+			if needed && cmd.Example == "" {
+				t.Errorf("%s has no example", cmd.CommandPath())
+			}
+			for line := range strings.Lines(strings.ReplaceAll(cmd.Example, "\\\n", "")) {
+				if !strings.HasPrefix(line, "  "+cmd.CommandPath()) {
+					t.Errorf("%s has the example %q", cmd.CommandPath(), line)
+				} else if err := parseExample(p, line); err != nil {
+					t.Errorf("%q: %v", line, err)
+				}
+			}
+			for _, sub := range cmd.Commands() {
+				walk(sub, needed && cmd.Name() != "completion") // cobra provides the help for each shell
+			}
+		}
+		root := newRoot(p)
+		completeHelp(root)
+		walk(root, false)
+	}
+}
+
+// parseExample validates the flags and arguments of a shell command line, including its $(...) substitutions.
+func parseExample(p *Program, line string) error {
+	inner := regexp.MustCompile(`\$\((.*?)\)`)
+	for _, m := range inner.FindAllStringSubmatch(line, -1) {
+		if err := parseExample(p, m[1]); err != nil {
+			return err
+		}
+	}
+	line, _, _ = strings.Cut(inner.ReplaceAllString(line, receiver), " >")
+	root := newRoot(p) // use a new root, because parsed flags keep their values
+	completeHelp(root)
+	cmd, args, err := root.Find(strings.Fields(line)[1:])
+	if err != nil {
+		return err
+	}
+	if err := cmd.ParseFlags(args); err != nil {
+		return err
+	}
+	if args = cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
+		return errors.New("unknown command")
+	}
+	return errors.Join(cmd.ValidateArgs(args), cmd.ValidateRequiredFlags(), cmd.ValidateFlagGroups())
+}

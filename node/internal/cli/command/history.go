@@ -1,0 +1,51 @@
+package command
+
+import (
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+)
+
+func newHistoryCmd(p *Program) *cobra.Command {
+	var (
+		admin adminFlags
+		since time.Duration
+	)
+	cmd := &cobra.Command{
+		Use: "history", Short: "Show a timeline of cluster events", Args: cobra.NoArgs,
+		Long: "history merges the events recorded by all responding nodes into one timeline: leader changes with\n" +
+			"their cause and the time without a leader, members that joined, left, stopped responding or\n" +
+			"returned, node starts and their versions, key rotations, pauses and recoveries.\n\n" +
+			"Each node keeps the latest 300 events of each kind in meta_dir, timestamped with its own clock.\n" +
+			"The local node does not have to be running.",
+		Example: "  baton history --since 2h",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			entries, missing, err := admin.History(cmd.Context(), since)
+			if err != nil {
+				return err
+			}
+			return output.Result(cmd, admin.asJSON, map[string]any{"events": entries, "missing": missing}, "%s",
+				p.withName(historyText(entries, missing)))
+		},
+	}
+	admin.add(cmd, p)
+	cmd.Flags().DurationVar(&since, "since", 0, "show only events newer than this, such as 24h")
+	return cmd
+}
+
+func historyText(entries []api.HistoryEntry, missing []string) string {
+	rows := [][]string{{"TIME (UTC)", "KIND", "EVENT"}}
+	for _, e := range entries {
+		text := e.Text
+		// During a partition each side reports the other as silent, so say who observed the event.
+		if e.Kind == "silent" || e.Kind == "returned" {
+			text += " (seen by " + strings.Join(e.SeenBy, ", ") + ")"
+		}
+		rows = append(rows, []string{time.UnixMilli(e.Time).UTC().Format("2006-01-02 15:04:05.000"), e.Kind, text})
+	}
+	return table(rows) + output.Lines("Events are missing from ", missing)
+}

@@ -1,0 +1,219 @@
+package command
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+)
+
+func newMemberListCmd(p *Program) *cobra.Command {
+	var admin adminFlags
+	cmd := &cobra.Command{
+		Use: "list", Short: "List the members of the cluster, with their node keys", Args: cobra.NoArgs,
+		Example: "  baton member list",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var status api.Status
+			if err := admin.Call(cmd.Context(), http.MethodGet, "/status", nil, &status); err != nil {
+				return err
+			}
+			return output.Result(cmd, admin.asJSON, api.MembersOf(status), "%s", membersText(&status))
+		},
+	}
+	admin.add(cmd, p)
+	return cmd
+}
+
+// membersText returns a table of the members, sorted by id, and a line for each invited or removed node.
+func membersText(s *api.Status) string {
+	members := slices.Clone(s.Members)
+	slices.SortFunc(members, func(a, b api.Member) int { return cmp.Compare(a.ID, b.ID) })
+	var top block.Height
+	for _, m := range members {
+		top = max(top, m.Height)
+	}
+	var rows [][]string
+	for _, m := range members {
+		mark := "  "
+		role := "follower"
+		alive := "alive"
+		switch {
+		case m.ID == s.Leader:
+			mark, role = "* ", "leader"
+		case m.Held:
+			role = "left"
+		case !m.Voter:
+			role = "learner"
+		}
+		if !m.Alive {
+			alive = "dead"
+		}
+		rows = append(rows, []string{
+			mark + m.ID, role, alive, fmt.Sprint("height ", m.Height), fmt.Sprint("lag ", top-m.Height),
+			fmt.Sprint("term ", s.Term), "key " + cmp.Or(m.PublicKey, "-"),
+		})
+	}
+	var b strings.Builder
+	b.WriteString(table(rows))
+	for i, id := range s.Invited {
+		key := "-"
+		if i < len(s.InvitedKeys) {
+			key = s.InvitedKeys[i]
+		}
+		fmt.Fprintf(&b, "  %s  invited, not joined yet  key %s\n", id, key)
+	}
+	for _, id := range s.Removed {
+		fmt.Fprintf(&b, "  %s  removed, may not join\n", id)
+	}
+	return b.String()
+}
+
+// memberChange implements the `member` subcommands that change the cluster's membership.
+type memberChange struct {
+	admin adminFlags
+	req   api.MemberRequest
+	wait  time.Duration // how long to wait for the member to become a voter
+}
+
+func (c *memberChange) command(p *Program, use, short, long string) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: use, Short: short, Long: long, Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.run(cmd) },
+	}
+	c.admin.add(cmd, p)
+	return cmd
+}
+
+func (c *memberChange) run(cmd *cobra.Command) error {
+	if f := cmd.Flags().Lookup("id"); f != nil && c.req.ID == "" {
+		return errors.New("--id is empty: specify a member")
+	}
+	done, err := c.admin.ChangeMembers(cmd.Context(), c.req, c.wait)
+	if err != nil {
+		return err
+	}
+	if done.RemovedSelf {
+		return output.Result(cmd, c.admin.asJSON, map[string][]string{"removed": {c.req.ID}},
+			"%s is removed: stop this node, and disable its unit\n", c.req.ID)
+	}
+	return output.Result(cmd, c.admin.asJSON, done.Members, "%s\n", c.outcome(done.Members))
+}
+
+// outcome returns the line that reports the result of the change, given the new membership m.
+func (c *memberChange) outcome(m api.Members) string {
+	id := c.req.ID
+	switch {
+	case c.req.Op == api.MemberLeave:
+		return fmt.Sprintf("this node is no longer a voter: %s; %s member promote makes it a voter again", tolerance(m),
+			c.admin.program.Program)
+	case c.req.Op == api.MemberRemove:
+		return id + " is removed: " + tolerance(m)
+	case c.req.Op == api.MemberAdd && operator.Silent(m, id) && c.req.Key == "":
+		return id + " is a member, but is not responding. Its key has not changed"
+	case c.req.Op == api.MemberAdd && operator.Silent(m, id):
+		return id + " is a member with this key, but is not responding: start it, or check its log"
+	case c.req.Op == api.MemberPromote, operator.Votes(m, id):
+		return id + " is a voter: " + tolerance(m)
+	case slices.Contains(m.Invited, id):
+		return id + " may join: start it now; it joins as a learner, and becomes a voter once it has caught up"
+	}
+	return id + " is a learner, and becomes a voter when it has caught up"
+}
+
+// tolerance describes the cluster's fault tolerance, for example "3 voters, 1 may fail".
+func tolerance(m api.Members) string {
+	voters := 0
+	for _, x := range m.Members {
+		if x.Voter {
+			voters++
+		}
+	}
+	if voters == m.Quorum {
+		return output.Count(voters, "voter", "voters") + ", none may fail"
+	}
+	return fmt.Sprintf("%d voters, %d may fail", voters, voters-m.Quorum)
+}
+
+func newMemberPromoteCmd(p *Program) *cobra.Command {
+	c := &memberChange{req: api.MemberRequest{Op: api.MemberPromote}}
+	cmd := c.command(p, "promote --config FILE --id ID", "Promote a learner to voter",
+		"promote turns a learner that has caught up into a voter. The cluster normally promotes learners\n"+
+			"automatically, so you need this command for a node that gave up its vote with `baton member\n"+
+			"leave`.")
+	cmd.Example = "  baton member promote --id node4"
+	flagset.RequireString(cmd, &c.req.ID, "id", "id of the learner")
+	return cmd
+}
+
+func newMemberLeaveCmd(p *Program) *cobra.Command {
+	c := &memberChange{req: api.MemberRequest{Op: api.MemberLeave}}
+	cmd := c.command(p, "leave --config FILE", "Give up this node's vote",
+		"leave immediately turns this node into a learner. If it is the leader, it transfers leadership\n"+
+			"first. The node keeps receiving blocks, and can be stopped for any length of time without\n"+
+			"affecting the quorum. Use `baton member promote` to make it a voter again.")
+	cmd.Example = "  baton member leave"
+	cmd.Flags().BoolVar(&c.req.Force, "force", false,
+		"proceed even if only one voter would remain, or if the others have not caught up")
+	return cmd
+}
+
+func newMemberRemoveCmd(p *Program) *cobra.Command {
+	c := &memberChange{req: api.MemberRequest{Op: api.MemberRemove}}
+	cmd := c.command(p, "remove --config FILE --id ID", "Remove a member from the cluster",
+		"remove immediately removes a voter or learner, or withdraws an invitation. If the node is the\n"+
+			"leader, it transfers leadership first. A removed node cannot rejoin, even with an empty data\n"+
+			"directory, until you add its key again with `baton member add`. The command fails if the remaining\n"+
+			"live voters would not form a majority.")
+	cmd.Example = "  baton member remove --id node4"
+	flagset.RequireString(cmd, &c.req.ID, "id", "id of the member")
+	cmd.Flags().BoolVar(&c.req.Force, "force", false,
+		"proceed even if only one voter would remain, the others have not caught up, or old blocks may be lost")
+	return cmd
+}
+
+func newMemberMoveCmd(p *Program) *cobra.Command {
+	var (
+		admin adminFlags
+		host  string
+		force bool
+	)
+	cmd := &cobra.Command{
+		Use: "move --host HOST", Short: "Change this node's address", Args: cobra.NoArgs,
+		Long: "move changes the address of a node that keeps its data directory and its keys. It checks that the\n" +
+			"node is safe to stop, announces the new address to all members, and updates the config file. You\n" +
+			"then stop the node and start it at the new address. The other nodes need no changes. If the API\n" +
+			"uses TLS, the node needs a certificate for the new address.\n\n" +
+			"If the node is not running, move only updates the config file. On startup the node announces just\n" +
+			"its gossip address, so run the same command again afterwards to announce its peer address.",
+		Example: "  baton member move --host 10.0.1.2",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			move, running, err := admin.Move(cmd.Context(), host, force)
+			if err != nil {
+				return err
+			}
+			again := ""
+			if !running {
+				again = ", and run this command again: the members still have its old peer address"
+			}
+			return output.Result(cmd, admin.asJSON, move.JoinResult,
+				"%s now has the address %s: restart it there%s\n%s", move.ID, move.Gossip, again,
+				output.Lines("Note: ", move.Notes))
+		},
+	}
+	admin.add(cmd, p)
+	flagset.RequireString(cmd, &host, "host", "new address or host name (required)")
+	cmd.Flags().BoolVar(&force, "force", false,
+		"proceed even if the chain would stall while the node is stopped, or if HOST does not resolve")
+	return cmd
+}

@@ -1,0 +1,198 @@
+package command
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+)
+
+// memberAdd implements `member add`. With --host it also writes the new node's files; otherwise it only changes the
+// membership.
+type memberAdd struct {
+	memberChange
+	hosts, outs []string
+	filesOnly   bool
+}
+
+func newMemberAddCmd(p *Program) *cobra.Command {
+	c := &memberAdd{memberChange: memberChange{req: api.MemberRequest{Op: api.MemberAdd}}}
+	cmd := c.command(p, "add --id ID (--host HOST --out DIR | --key HEX --addr HOST:PORT)",
+		"Add a node to the cluster",
+		"add writes the config directory DIR for a new machine, and invites that machine to the cluster.\n"+
+			"DIR contains a new node key and copies of this node's config, the genesis file and the\n"+
+			"processor key. Copy DIR to /etc/baton on HOST, start the node there, and delete DIR here. The\n"+
+			"node joins as a learner, and becomes a voter once it has caught up. It may reuse the id and\n"+
+			"address of a removed node. To add several machines, pass lists to --id, --host and --out.\n\n"+
+			"It is safe to repeat the command. If the node is already a member at HOST, or DIR still contains\n"+
+			"the files that it was invited with, add changes nothing and succeeds; with --json, changed is\n"+
+			"false.\n\n"+
+			"If the machine already has its files, use --key and --addr instead. Read the key from that\n"+
+			"machine, because a config file may list a revoked key. For an existing member or an invited node,\n"+
+			"--id is enough.")
+	cmd.Example = "  baton member add --id node4 --host 10.0.0.4 --out node4\n" +
+		"  baton member add --id node4,node5 --host 127.0.0.1:7030,127.0.0.1:7040 --out node4,node5\n" +
+		"  baton member add --id node4 --addr 10.0.0.4:7000 --key $(baton key show --key node4/keys/node.json)"
+	flagset.RequireString(cmd, &c.req.ID, "id", "id of the node")
+	flags := cmd.Flags()
+	flags.StringSliceVar(&c.hosts, "host", nil,
+		"address or host name of the new machine; HOST:PORT also sets its base port"+natHelp)
+	flags.StringSliceVar(&c.outs, "out", nil, "directory to write, which must be empty or new")
+	flags.BoolVar(&c.filesOnly, "files-only", false,
+		"write the files without inviting the node, for example for a second site")
+	flags.StringVar(&c.req.Key, "key", "",
+		"public key of a node that already has its files, 64 hex digits (see baton key show)")
+	flags.StringVar(&c.req.Addr, "addr", "", "with --key: host:port of its gossip address")
+	flags.StringVar(&c.req.PeerAddr, "peer-addr", "",
+		"with --key: host:port of its peer address (default: the gossip address with the next port)")
+	flags.BoolVar(&c.req.Force, "force", false,
+		"with --key: replace the key of a live member, which disconnects it immediately")
+	flags.DurationVar(&c.wait, "wait", 0, "without --out: how long to wait until the node is a voter")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if len(c.hosts) > 0 || len(c.outs) > 0 || c.filesOnly {
+			return c.addWithFiles(cmd)
+		}
+		if err := c.checkKey(); err != nil {
+			return err
+		}
+		return c.run(cmd)
+	}
+	return cmd
+}
+
+// checkKey validates --key, --addr and --peer-addr, which describe a node whose files already exist.
+func (c *memberAdd) checkKey() error {
+	c.req.Key = strings.ToLower(c.req.Key)
+	switch {
+	case c.req.Key == "" && (c.req.Addr != "" || c.req.PeerAddr != ""):
+		return errors.New("--addr and --peer-addr need --key, which authenticates the node")
+	case c.req.Key == "":
+		return nil
+	case c.req.Addr == "":
+		return errors.New("--key needs --addr, the node's gossip address")
+	}
+	if _, err := config.ParsePublicKey(c.req.Key); err != nil {
+		return fmt.Errorf("--key is %.80q: want a public key of 64 hex digits, see %s key show", c.req.Key,
+			c.admin.program.Program)
+	}
+	return nil
+}
+
+// addWithFiles writes the files for the new nodes and, unless --files-only is set, invites them to the cluster.
+func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
+	for _, name := range []string{"key", "addr", "peer-addr", "force", "wait"} {
+		if cmd.Flags().Changed(name) {
+			return fmt.Errorf("--%s applies only to a node that already has its files: remove either it, or --host "+
+				"and --out", name)
+		}
+	}
+	ids := strings.Split(c.req.ID, ",")
+	if len(c.hosts) != len(ids) || len(c.outs) != len(ids) {
+		return errors.New("specify one --host and one --out for each --id")
+	}
+	var nodes []config.NewNode
+	for i, id := range ids {
+		nodes = append(nodes, config.NewNode{ID: id, Host: c.hosts[i], Out: c.outs[i]})
+	}
+	if c.filesOnly {
+		return c.writeFilesOnly(cmd, nodes)
+	}
+	added, err := c.admin.Add(cmd.Context(), nodes)
+	if err != nil {
+		return err
+	}
+	var text strings.Builder
+	var notes string
+	for _, x := range added {
+		if !x.Changed {
+			fmt.Fprintf(&text, "%s has already been added; nothing changed. If its files are lost, use `%s member "+
+				"replace`\n", x.ID, c.admin.program.Program)
+			continue
+		}
+		fmt.Fprintf(&text, "%s may join. %s, and start the node there\n", x.ID,
+			copyText(&x.JoinResult))
+		notes = cmp.Or(notes, needsText(&x.JoinResult)+output.Lines("Note: ", x.Notes))
+	}
+	return output.Result(cmd, c.admin.asJSON, added, "%s%s", text.String(), notes)
+}
+
+func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []config.NewNode) error {
+	written, err := c.admin.WriteFiles(nodes)
+	if err != nil {
+		return err
+	}
+	var text strings.Builder
+	for _, x := range written {
+		fmt.Fprintf(&text, "wrote %s; %s has not been invited to the cluster\n", filepath.Dir(x.Config), x.ID)
+	}
+	return output.Result(cmd, c.admin.asJSON, written, "%s%s%s", text.String(), needsText(&written[0]),
+		output.Lines("Note: ", written[0].Notes))
+}
+
+// copyText tells the operator where to copy a new node's files.
+func copyText(x *config.JoinResult) string {
+	host, _, _ := net.SplitHostPort(x.Gossip)
+	return fmt.Sprintf("Copy %s to %s on %s", filepath.Dir(x.Config), config.ServiceDir, host)
+}
+
+func needsText(res *config.JoinResult) string {
+	return output.Lines("the new machine also needs ", res.Needs)
+}
+
+func newMemberReplaceCmd(p *Program) *cobra.Command {
+	var (
+		admin adminFlags
+		next  config.NewNode
+		force bool
+	)
+	cmd := &cobra.Command{
+		Use: "replace --id ID [--host HOST] --out DIR", Short: "Replace the machine or the node key of a member",
+		Args: cobra.NoArgs,
+		Long: "replace checks that the cluster can work without member ID, writes the config directory DIR with a\n" +
+			"new node key for it, and revokes the old key. Run it on a different member, whose config is copied\n" +
+			"into DIR. Then copy DIR to /etc/baton on the target machine, start the node there, and delete DIR\n" +
+			"here.\n\n" +
+			"With --host, the files are for a new machine, which fetches the chain and takes over the old\n" +
+			"machine's vote once it has caught up. Without --host, only the key changes: the member keeps its\n" +
+			"addresses, its data directory and its vote.",
+		Example: "  baton member replace --id node3 --host 10.0.0.5 --out node3\n" +
+			"  baton member replace --id node3 --out node3",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			res, err := admin.Replace(cmd.Context(), next, force)
+			if err != nil {
+				return err
+			}
+			text := fmt.Sprintf("the old machine of %s is locked out. %s, and start the node there\n%s",
+				res.ID, copyText(&res.JoinResult), needsText(&res.JoinResult))
+			if next.Host == "" {
+				text = fmt.Sprintf("the old key of %s is locked out. %s, and restart the node there\n",
+					res.ID, copyText(&res.JoinResult))
+			}
+			if res.Stalls {
+				text = fmt.Sprintf("the old key of %s is locked out only once the node runs with its new key, "+
+					"because the cluster needs its vote to commit this change.\n"+
+					"Stop that node now. %s, and start it with its old data directory.\n"+
+					"The chain stalls until then\n", res.ID, copyText(&res.JoinResult))
+			}
+			return output.Result(cmd, admin.asJSON, res, "%s%s", text, output.Lines("Note: ", res.Notes))
+		},
+	}
+	admin.add(cmd, p)
+	flagset.RequireString(cmd, &next.ID, "id", "id of the member (required)")
+	cmd.Flags().StringVar(&next.Host, "host", "",
+		"address or host name of the new machine; HOST:PORT also sets its base port"+natHelp)
+	flagset.RequireString(cmd, &next.Out, "out", "directory to write, which must be empty or new (required)")
+	cmd.Flags().BoolVar(&force, "force", false,
+		"proceed even if the member is healthy, membership changes are paused, or old blocks may be lost;\n"+
+			"without --host, even if the chain would stall until the member restarts")
+	return cmd
+}

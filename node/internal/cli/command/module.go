@@ -1,0 +1,71 @@
+package command
+
+import (
+	"context"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/backup"
+	"github.com/baton-ha/baton/node/internal/cli/reload"
+)
+
+// Module is an optional feature that can be linked into a binary. The packages bridge, index, s3 and demo in node/cli
+// each provide one. A module also implements one or more of [Commands], [TxCommands], [ChainModule], [NodeModule] and
+// [ObjectStore].
+type Module interface {
+	// Name returns the name of the module's package.
+	Name() string
+}
+
+// Commands is implemented by a [Module] that adds top-level commands. The help lists them under [GroupModules], unless
+// they set a GroupID.
+type Commands interface {
+	Commands(p *Program) []*cobra.Command
+}
+
+// TxCommands is implemented by a [Module] that adds subcommands to `tx`.
+type TxCommands interface {
+	TxCommands(p *Program) []*cobra.Command
+}
+
+// ChainModule is implemented by a [Module] that extends the chain's rules and has its own section in the genesis file.
+type ChainModule interface {
+	Chain() chain.Module
+}
+
+// NodeModule is implemented by a [Module] that runs a service inside the node process, such as an indexer.
+type NodeModule interface {
+	// Attach adds the module's service to n, if the node's config enables it. It is called before the node starts.
+	Attach(p *Program, files *config.Node, n Node, log zerolog.Logger) error
+}
+
+// ObjectStore is implemented by a [Module] that can open an s3:// URL as a backup store.
+type ObjectStore interface {
+	OpenBucket(url string, options settings.ObjectStore) (backup.Store, error)
+}
+
+// Node is a *node.Node or a *node.Replica. Modules that need other methods use a type assertion.
+type Node interface {
+	Run(ctx context.Context) error
+	Close() error
+	Started() <-chan struct{}
+	Cluster() api.Cluster
+	AddMetrics(c prometheus.Collector) error
+	reload.Node
+}
+
+// modulesWith returns the modules of p that implement the interface T.
+func modulesWith[T any](p *Program) (found []T) {
+	for _, m := range p.modules {
+		if t, ok := m.(T); ok {
+			found = append(found, t)
+		}
+	}
+	return found
+}

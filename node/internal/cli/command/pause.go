@@ -1,0 +1,64 @@
+package command
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/internal/health"
+)
+
+func newPauseCmd(p *Program) *cobra.Command {
+	var (
+		admin  adminFlags
+		length time.Duration
+	)
+	cmd := &cobra.Command{
+		Use: "pause [--for 1h]", Short: "Pause automatic membership changes", Args: cobra.NoArgs,
+		Long: "pause freezes the cluster's membership during planned maintenance: an unresponsive voter keeps its\n" +
+			"vote, no node joins, and no learner is promoted automatically. Elections and transactions are not\n" +
+			"affected. The pause survives restarts and leader changes, and expires after --for. Running pause\n" +
+			"again replaces the current pause.",
+		Example: "  baton pause --for 2h",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if length < time.Second || length > api.MaxPause {
+				return fmt.Errorf("--for is %v: want 1s to %v", length, api.MaxPause)
+			}
+			return admin.setPause(cmd, length)
+		},
+	}
+	admin.add(cmd, p)
+	cmd.Flags().DurationVar(&length, "for", time.Hour, "how long to pause")
+	return cmd
+}
+
+func newResumeCmd(p *Program) *cobra.Command {
+	var admin adminFlags
+	cmd := &cobra.Command{
+		Use: "resume", Short: "Resume automatic membership changes", Args: cobra.NoArgs,
+		Long: "resume ends a pause early. A voter that has been unresponsive for longer than raftify.kick_after\n" +
+			"may then lose its vote immediately.",
+		Example: "  baton resume",
+		RunE:    func(cmd *cobra.Command, _ []string) error { return admin.setPause(cmd, 0) },
+	}
+	admin.add(cmd, p)
+	return cmd
+}
+
+func (f *adminFlags) setPause(cmd *cobra.Command, length time.Duration) error {
+	var paused api.Paused
+	err := f.Call(cmd.Context(), http.MethodPost, "/pause", api.PauseRequest{ForMs: length.Milliseconds()}, &paused)
+	switch {
+	case err != nil:
+		return err
+	case f.asJSON:
+		return output.JSON(cmd, paused)
+	case paused.Until == 0:
+		return output.Text(cmd, "automatic membership changes have resumed\n")
+	}
+	return output.Text(cmd, "automatic membership changes are paused until %s\n", health.Date(paused.Until))
+}

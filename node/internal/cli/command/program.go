@@ -1,0 +1,57 @@
+package command
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/cli/dev"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
+)
+
+// Commander is implemented by applications that add their own commands. A command with the same name as a built-in
+// command replaces it. The help lists other commands under [GroupApplications], or under their GroupID if they set
+// one.
+type Commander interface{ Commands() []*cobra.Command }
+
+// Program describes the binary that the commands run in: its name, application versions and modules. Create one with
+// [New].
+type Program struct {
+	operator.Binary
+	modules []Module
+	version string   // set by the linker, or ""
+	renamed []string // value of the hidden --versions flag, which exists only with the demo module
+
+	devChain *dev.Chain // the development chain that the current command uses, or nil
+}
+
+// New returns a Program. It takes the same arguments as [Main].
+func New(name string, modules []Module, versions ...chain.App) *Program {
+	p := &Program{modules: modules, version: version}
+	p.Name = name
+	p.Apps = versions
+	for _, m := range modules {
+		p.ModuleNames = append(p.ModuleNames, m.Name())
+	}
+	for _, m := range modulesWith[ChainModule](p) {
+		p.Modules = append(p.Modules, m.Chain())
+	}
+	return p
+}
+
+func (p *Program) validate() error {
+	if err := p.Validate(); err != nil {
+		return err
+	}
+	if len(p.Apps) == 0 {
+		return fmt.Errorf("this binary has no application: call cli.Main(%q, APP)", p.Program)
+	}
+	return nil
+}
+
+// withName replaces "baton" with this binary's name in the backquoted commands that text mentions.
+func (p *Program) withName(text string) string {
+	return strings.ReplaceAll(text, "`baton ", "`"+p.Name+" ")
+}

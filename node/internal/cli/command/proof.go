@@ -1,0 +1,114 @@
+package command
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+)
+
+// maxProofBytes is the largest proof file that `proof verify` reads.
+const maxProofBytes = 16 << 20
+
+func newProofVerifyCmd(p *Program) *cobra.Command {
+	var (
+		genesis, hash, configFile, processor string
+		keys                                 operator.KeysFile
+		asJSON                               bool
+	)
+	cmd := &cobra.Command{
+		Use:   "verify FILE|- [--genesis FILE | --config FILE | --processor-key HEX]",
+		Short: "Verify a state proof offline",
+		Long: "verify reads a proof from a file, or from stdin if FILE is -. To get a proof, run\n" +
+			"`baton query MAP KEY --proof`, or add proof=1 to a request for an account, a map entry or a state\n" +
+			"entry. verify checks that the key had the given value, or no value, after a block signed by the\n" +
+			"processor key. Check that the key in its output is the key that you asked for. It works offline,\n" +
+			"and trusts only the keys in the genesis file and the hash of block 0.\n\n" +
+			"A proof includes the key rotations that lead up to its signer. To detect that the signer has since\n" +
+			"been replaced, pass --keys.",
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			data, err := readProofFile(cmd, args[0])
+			if err != nil {
+				return err
+			}
+			trust, err := p.OpenTrust(genesis, configFile, hash)
+			if err != nil {
+				return err
+			}
+			if processor != "" {
+				trust.Signers = &block.Signers{}
+				if err := trust.Signers.First.UnmarshalText([]byte(processor)); err != nil {
+					return fmt.Errorf("--processor-key: %w", err)
+				}
+			}
+			p, err := trust.VerifyProof(data, keys)
+			if err != nil {
+				return fmt.Errorf("%s is not a valid proof: %w", args[0], err)
+			}
+			return output.Result(cmd, asJSON, p, "%s%s", provenText(p), unboundNote(trust, p.Genesis))
+		},
+	}
+	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain (default: from the config file)")
+	cmd.Flags().StringVar(&processor, "processor-key", "",
+		"the chain's first processor key, 64 hex digits; cannot verify rotations granted by a root key")
+	addGenesisHash(cmd, &hash)
+	addConfig(cmd, &configFile)
+	addKeys(cmd, &keys)
+	cmd.MarkFlagsMutuallyExclusive("genesis", "config", "processor-key")
+	flagset.AddJSON(cmd, &asJSON)
+	return cmd
+}
+
+func readProofFile(cmd *cobra.Command, path string) ([]byte, error) {
+	in := cmd.InOrStdin()
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		defer func() { _ = f.Close() }() // only read from
+		in = f
+	}
+	data, err := io.ReadAll(io.LimitReader(in, maxProofBytes+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(data) > maxProofBytes {
+		return nil, fmt.Errorf("%s is too large to be a proof", path)
+	}
+	return data, nil
+}
+
+func provenText(p *operator.Proven) string {
+	text := fmt.Sprintf("proven: after block %d (%s) of chain %s\n", p.Height, p.BlockHash, p.ChainID)
+	switch a, e := p.Account, p.Entry; {
+	case e != nil && p.Present:
+		return text + fmt.Sprintf("map %s had the key %s with the value %s\n", e.Map, e.Key, e.Value)
+	case e != nil:
+		return text + fmt.Sprintf("map %s had no entry with the key %s\n", e.Map, e.Key)
+	case a != nil && p.Present:
+		return text + fmt.Sprintf("account %s had nonce %d and balances %v\n", a.PublicKey, a.Nonce, a.Balances)
+	case a != nil:
+		return text + fmt.Sprintf("account %s did not exist\n", a.PublicKey)
+	case p.Present:
+		return text + fmt.Sprintf("key %s had the value %s\n", p.Key, p.Value)
+	}
+	return text + fmt.Sprintf("key %s had no value\n", p.Key)
+}
+
+// unboundNote returns a warning if a signature was verified without knowing the hash of block 0, in which case the
+// block could belong to another chain with the same processor key. Otherwise it returns "".
+func unboundNote(t operator.Trust, genesis block.Hash) string {
+	if t.Signers == nil || !t.Genesis.IsZero() {
+		return ""
+	}
+	return fmt.Sprintf("note: one key can sign several chains. This chain's genesis hash is %s: use --genesis-hash "+
+		"to verify that it is yours\n", genesis)
+}

@@ -1,0 +1,127 @@
+package command
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/apptest"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
+)
+
+var notesMap = chain.NewMap[string, string]("notes")
+
+type notesApp struct {
+	chain.Handlers
+	chain.Queries
+}
+
+func (notesApp) Name() string        { return "notes" }
+func (notesApp) CodeVersion() string { return "1" }
+
+func (notesApp) Genesis(ctx *chain.Context, _ *chain.Genesis) error {
+	return errors.Join(notesMap.Set(ctx, "", "empty"), notesMap.Set(ctx, "a=b", "\u009b2J"), notesMap.Set(ctx, "c", "<d>"))
+}
+
+func TestQueryCommand(t *testing.T) {
+	type echoArgs struct {
+		Text string `json:"text"`
+	}
+	echo := func(_ chain.Reader, q echoArgs) (string, error) { return q.Text, nil }
+	var processor string
+	c := apptest.NewCluster(t, 1, notesApp{
+		chain.Handlers{chain.Transfers(), chain.Uses(notesMap, chain.NewCounter("ids"))},
+		chain.Queries{chain.OnQuery("echo", echo), chain.OnQuery("notes", echo)},
+	}, apptest.Options{Genesis: func(g *chain.Genesis) { processor = g.Processor.PublicKey.String() }})
+	c.Leader()
+	query := func(args string) []string { return strings.Fields("query --api " + c.URL(0) + " " + args) }
+	for args, want := range map[string]string{
+		"":                   "notes  map    string\nids    value  -\necho   query  text=VALUE\n",
+		"notes --limit 1":    `""  "empty"` + "\nmore entries follow: continue with --cursor=AAE\n",
+		"notes --cursor=AAE": `"a=b"  "\u009b2J"` + "\n" + `"c"  "<d>"` + "\n",
+		"notes a=b --local":  `"\u009b2J"`,
+		`notes ""`:           `"empty"`,
+		"notes x --json":     `"present": false`,
+		"ids":                "no entries",
+		"echo text=a=b":      `"a=b"`,
+		"notes --app text=x": `"x"`,
+	} {
+		clitest.MustHave(t, good(t, query(args)...), want)
+	}
+	for args, want := range map[string]string{
+		"notes x":       `no entry with the key "x"`,
+		"notes a b":     "JSON array",
+		"notes [1,2]":   "key type (string)",
+		"notes --proof": "requires a key",
+		"note":          `no map or query "note" (available: notes, ids, echo`,
+		"note x":        `no map or query "note"`,
+		"echo":          `"text" is missing`,
+		"echo x":        "PARAMETER=VALUE",
+		"echo --proof":  "applies to maps",
+	} {
+		clitest.MustHave(t, refused(t, query(args)...), want)
+	}
+
+	id, err := c.Client().Chain(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for args, want := range map[string]string{
+		"notes c": `map notes had the key "c" with the value "<d>"`,
+		"ids []":  "map ids had no entry with the key []",
+	} {
+		proof := good(t, query(args+" --proof")...)
+		clitest.MustHave(t, good(t, verifyProofArgs(t, []byte(proof), processor, id.Genesis.String())...), want)
+	}
+}
+
+func verifyProofArgs(t *testing.T, proof []byte, processor, genesis string) []string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "proof.json")
+	if err := os.WriteFile(file, proof, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return []string{"proof", "verify", file, "--processor-key", processor, "--genesis-hash", genesis}
+}
+
+func TestProofVerifyMapVectors(t *testing.T) {
+	text, err := os.ReadFile("../../../client/testdata/mapproofs.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var vectors struct {
+		Trust   struct{ Processor, Genesis string }
+		Entries []struct {
+			Name, Map string
+			Key       json.RawMessage
+			Valid     bool
+			Answer    api.MapEntry
+		}
+	}
+	clitest.ReadJSON(t, string(text), &vectors)
+	for _, v := range vectors.Entries {
+		t.Run(v.Name, func(t *testing.T) {
+			v.Answer.Map, v.Answer.Key = v.Map, v.Key // offline, the file itself says what was requested
+			proof, err := json.Marshal(v.Answer)
+			if err != nil {
+				t.Fatal(err)
+			}
+			args := append(verifyProofArgs(t, proof, vectors.Trust.Processor, vectors.Trust.Genesis), "--json")
+			if !v.Valid {
+				clitest.MustHave(t, refused(t, args...), "is not a valid proof")
+				return
+			}
+			var proven operator.Proven
+			clitest.ReadJSON(t, good(t, args...), &proven)
+			if proven.Present != v.Answer.Present || proven.Entry.Map != v.Map {
+				t.Errorf("got %+v", proven)
+			}
+		})
+	}
+}

@@ -1,0 +1,49 @@
+package command
+
+import (
+	"cmp"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+)
+
+func newReinitCmd(p *Program) *cobra.Command {
+	var (
+		admin adminFlags
+		opts  operator.ReinitOptions
+	)
+	cmd := &cobra.Command{
+		Use: "reinit", Short: "Reset a stopped node to an empty data directory",
+		Args: cobra.NoArgs,
+		Long: "Use reinit if a node's data directory is corrupt or a stale copy. It checks that the other members\n" +
+			"have a leader, a working majority and all blocks without this node, and then moves the data\n" +
+			"directory aside. On its next start, the node fetches the chain from its peers and regains its\n" +
+			"vote.\n\n" +
+			"On a replica, or a node that a recovery has invited, reinit proceeds even if the members lack some\n" +
+			"of its blocks. It then tells you to keep the old directory, and refuses --delete.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			res, err := admin.Reinit(cmd.Context(), opts)
+			switch {
+			case err != nil:
+				return err
+			case admin.asJSON:
+				return output.JSON(cmd, res)
+			case res.OldDir == "":
+				return output.Text(cmd, "%s is empty: start the node\n", res.DataDir)
+			case res.Unique != "" || opts.Force:
+				return output.Text(cmd, "%s is empty: start the node. Keep %s, which may contain the last copy of %s\n",
+					res.DataDir, res.OldDir, cmp.Or(res.Unique, "some blocks"))
+			}
+			return output.Text(cmd, "%s is empty: start the node. Once it has caught up and finished backfilling, "+
+				"delete %s, unless it contains blocks that were lost in a recovery\n", res.DataDir, res.OldDir)
+		},
+	}
+	admin.add(cmd, p)
+	cmd.Flags().BoolVar(&opts.Force, "force", false,
+		"do not check that the other members can do without this node's data")
+	cmd.Flags().BoolVar(&opts.Delete, "delete", false,
+		"delete the contents instead of moving the directory, for a mount point or a full disk")
+	return cmd
+}

@@ -1,0 +1,53 @@
+package command
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/host"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+)
+
+func newReloadCmd(p *Program) *cobra.Command {
+	var admin adminFlags
+	cmd := &cobra.Command{
+		Use: "reload", Short: "Make a running node reload its config", Args: cobra.NoArgs,
+		Long: "reload applies the settings that can change while the node is running, which `man 5 baton-config`\n" +
+			"marks. It also rereads the token file and the API's TLS certificate. It prints the settings that\n" +
+			"changed, and those that require a restart. If the config is invalid or a new certificate has\n" +
+			"expired, nothing changes.\n\n" +
+			"SIGHUP and `systemctl reload` do the same, but only write the result to the log.",
+		Example: "  baton reload",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, err := p.Load(admin.ConfigFile)
+			if err != nil {
+				return err
+			}
+			host.ShareKeys(cmd.Context(), cfg.Service())
+			var done api.Reloaded
+			if err := admin.Call(cmd.Context(), http.MethodPost, "/reload", nil, &done); err != nil {
+				return err
+			}
+			return output.Result(cmd, admin.asJSON, done, "%s\n", reloadText(done))
+		},
+	}
+	admin.add(cmd, p)
+	return cmd
+}
+
+func reloadText(r api.Reloaded) string {
+	text := "nothing changed"
+	if len(r.Changed) > 0 {
+		text = "changed: " + strings.Join(r.Changed, ", ")
+	}
+	if len(r.Restart) > 0 {
+		text += "; needs a restart: " + strings.Join(r.Restart, ", ")
+	}
+	if len(r.Overridden) > 0 {
+		text += "; the node's environment overrides the file: " + strings.Join(r.Overridden, ", ")
+	}
+	return text
+}

@@ -1,0 +1,162 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"regexp"
+	"slices"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+	"github.com/baton-ha/baton/node/internal/cli/terminal"
+)
+
+// Main runs the command given in os.Args and exits the process. name is the name of the binary, and versions lists the
+// code versions of the application, latest first. Only the given modules are available; use cli.Main for the default
+// set.
+func Main(name string, modules []Module, versions ...chain.App) {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop) // restore the default handler, so that a second signal kills the process
+	code := New(name, modules, versions...).Execute(ctx, os.Args[1:], os.Stdout, os.Stderr)
+	stop()
+	os.Exit(code)
+}
+
+// Execute runs the command given by args and returns its exit status. Canceling ctx stops the command, as SIGINT or
+// SIGTERM would.
+func (p *Program) Execute(ctx context.Context, args []string, stdout, stderr io.Writer) int {
+	if err := p.validate(); err != nil {
+		fmt.Fprintln(stderr, oneLine(err)) //nolint:errcheck // nothing can be done about it
+		return 1
+	}
+	own := *p // work on a copy, because --versions modifies the Program
+	root := newRoot(&own)
+	root.SetArgs(args)
+	root.SetOut(stdout)
+	root.SetErr(stderr)
+	completeHelp(root)
+	return p.printError(stderr, root.ExecuteContext(ctx))
+}
+
+// printError prints err to stderr and returns the exit status. It prints nothing for nil or for an exitError, whose
+// command has already reported its outcome.
+func (p *Program) printError(stderr io.Writer, err error) int {
+	if status, ok := errors.AsType[exitError](err); ok || err == nil {
+		return int(status)
+	}
+	_, _ = fmt.Fprintln(stderr, terminal.ErrorPrefix()+p.Name+": "+oneLine(err))
+	if errors.As(err, new(UnknownOutcomeError)) || errors.Is(err, client.ErrUnknownOutcome) {
+		return statusUnknownOutcome
+	}
+	return 1
+}
+
+func newRoot(p *Program) *cobra.Command {
+	root := &cobra.Command{
+		Use:   "baton",
+		Short: "Run and manage a replicated chain",
+		Long: "baton runs a node of a replicated chain, creates new clusters and manages running ones. The nodes\n" +
+			"elect a leader, which proposes and signs all blocks. If the leader fails, another node takes over.",
+		Args:          cobra.NoArgs,
+		SilenceUsage:  true,
+		SilenceErrors: true,
+		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			if len(p.renamed) > 0 {
+				p.Apps = chain.Renamed(p.Apps[0], p.renamed)
+			}
+			if err := p.useDevChain(cmd); err != nil {
+				return err
+			}
+			return p.useDefaultConfig(cmd)
+		},
+	}
+	// `demo --upgrade` and the chaos tool use --versions to upgrade a chain without building a second binary.
+	if slices.Contains(p.ModuleNames, "demo") {
+		root.PersistentFlags().StringSliceVar(&p.renamed, "versions", nil,
+			"for demos: register the application under these version names, latest first")
+		cobra.CheckErr(root.PersistentFlags().MarkHidden("versions"))
+	}
+	docs := flagset.Group("docs", "Generate the documentation for baton's packages", newDocsManCmd(p))
+	docs.Hidden = true
+	root.AddCommand(docs)
+	addTo(root, GroupGettingStarted, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p), newAccountCmd(p),
+		newDevCmd(p), newQueryCmd(p), newVersionCmd(p),
+		flagset.Group("key", "Generate, encrypt and rotate keys", newKeyNewCmd(p), newKeyShowCmd(p),
+			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p),
+			newKeyBackupCmd(p)),
+	)
+	addTo(root, GroupAdministration, newStatusCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p),
+		newReloadCmd(p), newBackupCmd(p),
+		flagset.Group("config", "Check, read and change a config file", newConfigCheckCmd(p), newConfigGetCmd(p),
+			newConfigSetCmd(p)),
+		flagset.Group("token", "Create tokens for the API", newTokenIssueCmd()),
+		flagset.Group("block", "Show, verify, export and import blocks", newBlockShowCmd(p), newBlockVerifyCmd(p),
+			newBlockExportCmd(p), newBlockImportCmd(p), newBlockAcceptLossCmd(p)),
+		flagset.Group("leader", "Transfer leadership", newLeaderTransferCmd(p)),
+		flagset.Group("member", "List or change the members of the cluster", newMemberListCmd(p),
+			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p),
+			newMemberRemoveCmd(p), newMemberPromoteCmd(p), newMemberLeaveCmd(p)),
+	)
+	addTo(root, GroupTroubleshooting, newDoctorCmd(p), newReinitCmd(p),
+		flagset.Group("message", "Disable or re-enable message types", newMessageDisableCmd(p),
+			newMessageEnableCmd(p)),
+		flagset.Group("debug", "Debug a running node", newDebugPprofCmd(p)),
+	)
+	addTo(root, GroupDisasterRecovery, newRecoverCmd(p), newRestoreCmd(p))
+	addTo(root, GroupApplications, newUpgradeCmd(p),
+		flagset.Group("client", "Generate clients for the application", newClientTypeScriptCmd(p)),
+		flagset.Group("proof", "Verify state proofs", newProofVerifyCmd(p)),
+	)
+	for _, m := range modulesWith[Commands](p) {
+		addTo(root, GroupModules, m.Commands(p)...)
+	}
+	useName(root, p.Name)
+	if app, ok := p.Apps[0].(Commander); ok {
+		addTo(root, GroupApplications, app.Commands()...)
+	}
+	return root
+}
+
+// commandName matches "baton" as a separate word in a help text, but not within the name of a path or a unit.
+var commandName = regexp.MustCompile("(^|[\\s`(])baton(\\s|- |$)")
+
+// useName replaces the command "baton" with name in the help texts of cmd and all its subcommands.
+func useName(cmd *cobra.Command, name string) {
+	rename := func(text string) string { return commandName.ReplaceAllString(text, "${1}"+name+"${2}") }
+	for _, text := range []*string{&cmd.Use, &cmd.Short, &cmd.Long, &cmd.Example} {
+		*text = rename(*text)
+	}
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Usage = rename(f.Usage) })
+	for _, sub := range cmd.Commands() {
+		useName(sub, name)
+	}
+}
+
+// oneLine formats err as a single line that is free of terminal control characters.
+func oneLine(err error) string { return terminal.Printable(admin.OneLine(err)) }
+
+// exitError carries the exit status of a command that has already printed its error or result.
+type exitError int
+
+func (e exitError) Error() string { return fmt.Sprintf("the node exited with status %d", int(e)) }
+
+// exitWith converts a health level into a command's return value: nil for OK, and otherwise an exitError.
+func exitWith(level api.Level) error {
+	if level == api.LevelOK {
+		return nil
+	}
+	return exitError(level.ExitStatus())
+}

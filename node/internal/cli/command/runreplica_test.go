@@ -1,0 +1,76 @@
+package command
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/node/internal/cli/clitest"
+)
+
+// writeReplica writes the config of a replica that follows the processor on host, and returns its path. dir is the
+// cluster's directory, and own is the replica's host.
+func writeReplica(t *testing.T, dir, host, own string) string {
+	t.Helper()
+	text, err := json.Marshal(map[string]any{
+		"id": "replica1", "roles": []string{"api"}, "genesis_file": filepath.Join(dir, "genesis.json"),
+		"upstream": []string{at(host)},
+		"sync":     map[string]any{"sources": []string{"http://" + host + ":7003"}},
+		"api":      map[string]any{"listen": own + ":7002"},
+	})
+	path := filepath.Join(t.TempDir(), "config.json")
+	if err == nil {
+		err = os.WriteFile(path, text, 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestRunReplica(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	me := filepath.Join(t.TempDir(), "me.json")
+	pub := strings.TrimSpace(good(t, "key", "new", "--out", me))
+	host, own := ownHost(), ownHost()
+	dir, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund", pub+"=100")
+	t.Setenv("BATON_SYNC_LISTEN", host+":7003")
+	processor := start(t, conf)
+	clitest.MustHave(t, good(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", receiver, "--amount", "30"),
+		"block 1")
+
+	t.Setenv("BATON_SYNC_LISTEN", "")
+	replicaConf := writeReplica(t, dir, host, own)
+	clitest.MustHave(t, good(t, "config", "check", "--config", replicaConf), "replica replica1")
+	replica := start(t, replicaConf)
+	clitest.MustHave(t, good(t, "tx", "transfer", "--api", at(own), "--key", me, "--to", receiver, "--amount", "5"),
+		"block 2")
+	clitest.MustHave(t, good(t, "block", "show", "latest", "--config", replicaConf), "(verified)", receiver)
+	limit, status := time.Now().Add(time.Minute), ""
+	// The replica's view of the members may be slightly out of date.
+	for !strings.Contains(status, "leader 2") && time.Now().Before(limit) {
+		status = words(good(t, "status", "--config", replicaConf, "--wait", "1m"))
+	}
+	clitest.MustHave(t, status, "* node1", "leader 2")
+	clitest.MustHave(t, refused(t, "leader", "transfer", "--config", replicaConf), "not a member")
+
+	text, err := os.ReadFile(replicaConf)
+	if err == nil {
+		err = os.WriteFile(replicaConf,
+			[]byte(strings.Replace(string(text), `"id"`, `"log":{"level":"debug"},"id"`, 1)), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	clitest.MustHave(t, good(t, "reload", "--config", replicaConf), "changed: log.level")
+	for name, r := range map[string]*running{"replica": replica, "processor": processor} {
+		if code, log := r.wait(t); code != 0 {
+			t.Errorf("%s: status %d, log:\n%s", name, code, log)
+		}
+	}
+}

@@ -1,0 +1,177 @@
+package command
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
+)
+
+// watchEvery is the refresh interval of `status --watch`.
+const watchEvery = time.Second
+
+func newStatusCmd(p *Program) *cobra.Command {
+	var (
+		flags         APIFlags
+		asJSON, watch bool
+		limit         time.Duration
+	)
+	cmd := &cobra.Command{
+		Use: "status [--config FILE | --api URL]", Short: "Show the health of the cluster", Args: cobra.NoArgs,
+		Long: "status shows the cluster as one node sees it: a verdict on its health, the next step to take, and\n" +
+			"a line for each node. A star marks the leader. LAG is how many blocks a node is behind the leader,\n" +
+			"HEARD is the age of its last report, and RTT is that report's round-trip time. A note lists each\n" +
+			"node that needs a restart because its config file or binary has changed; this does not affect the\n" +
+			"verdict.\n\n" +
+			"The exit status is 0 if all is well, 1 if the chain works but something needs attention, and 2 if\n" +
+			"transactions cannot become final or no node responds. As with all commands, an invalid flag or\n" +
+			"config also gives exit status 1, but no verdict.",
+		Example: "  baton status --wait 2m\n  baton status --api http://127.0.0.1:7002",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			_, c, done, err := flags.Open(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer done()
+			for {
+				r := operator.AwaitStatus(cmd.Context(), c, flags.timeout, limit)
+				if watch && cmd.Context().Err() != nil {
+					return nil
+				}
+				if err := p.printStatus(cmd, &r, asJSON, watch); err != nil {
+					return err
+				}
+				if !watch {
+					return exitWith(r.Verdict.Level)
+				}
+				if !wait.Sleep(cmd.Context(), watchEvery) {
+					return nil
+				}
+			}
+		},
+	}
+	flags.Add(cmd, p, true, 10*time.Second) // long enough for DNS to fall back from a dead name server, which takes 5 s
+	cmd.Flags().Lookup("timeout").Usage = "how long to wait for each node's response"
+	flagset.AddJSON(cmd, &asJSON)
+	cmd.Flags().BoolVar(&watch, "watch", false, "print the status every second, until interrupted")
+	cmd.Flags().DurationVar(&limit, "wait", 0, "how long to wait for an OK verdict, and for learners to catch up")
+	cmd.MarkFlagsMutuallyExclusive("watch", "wait")
+	return cmd
+}
+
+func (p *Program) printStatus(cmd *cobra.Command, r *operator.Report, asJSON, watch bool) error {
+	if asJSON {
+		return output.JSON(cmd, r)
+	}
+	if watch {
+		head := "\n"
+		if f, ok := cmd.OutOrStdout().(*os.File); ok {
+			if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
+				head = "\x1b[H\x1b[2J" // clears the terminal
+			}
+		}
+		if _, err := fmt.Fprintln(cmd.OutOrStdout(), head+health.Date(time.Now().UnixMilli())); err != nil {
+			return err
+		}
+	}
+	text := r.Verdict.Text + "\n" + output.Lines("  - ", r.Verdict.Notes)
+	if r.Verdict.Next != "" {
+		text += "Next: " + r.Verdict.Next + "\n"
+	}
+	if len(r.Nodes) > 0 {
+		rows := [][]string{
+			{"  NODE", "ADDRESS", "ROLE", "HEIGHT", "LAG", "TERM", "HEALTH", "HEARD", "RTT", "VERSION", "UP SINCE"},
+		}
+		for _, m := range r.Nodes {
+			rows = append(rows, memberRow(&r.Cluster, m))
+		}
+		if r.State == api.StateReplica {
+			rows = append(rows, replicaRow(r))
+		}
+		text += "\n" + table(rows)
+	}
+	return output.Text(cmd, "%s", p.withName(text))
+}
+
+// table formats rows as aligned columns.
+func table(rows [][]string) string {
+	var text strings.Builder
+	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	for _, row := range rows {
+		fmt.Fprintln(w, strings.Join(row, "\t")) //nolint:errcheck // into memory
+	}
+	_ = w.Flush() // writing to a strings.Builder cannot fail
+	return text.String()
+}
+
+func memberRow(c *api.Cluster, m api.ClusterMember) []string {
+	mark, role := "  ", "follower"
+	switch {
+	case m.ID == c.Leader:
+		mark, role = "* ", "leader"
+	case m.Held:
+		role = "left"
+	case c.ConfigVersion == 0:
+		role = "-"
+	case !m.Voter:
+		role = "learner"
+	case !m.Alive || c.Leader == "":
+		role = "voter"
+	}
+	unheard := "silent"
+	if m.Alive {
+		unheard = "no report"
+	}
+	if m.HeardMs < 0 {
+		return []string{mark + m.ID, m.Addr, role, "-", "-", "-", unheard, "never", "-", "-", "-"}
+	}
+	age := time.Duration(m.HeardMs) * time.Millisecond
+	heard, rtt := health.Length(age)+" ago", health.Length(micros(m.RTTMicros))
+	lag, since := fmt.Sprint(m.Lag), health.Date(c.Time-m.HeardMs-m.UptimeMs)
+	state := reasons(m.Problems)
+	if m.ID == c.Node {
+		heard, rtt = "self", "-"
+	} else if !health.Fresh(m) || !m.Alive && !m.Empty {
+		lag = fmt.Sprint(max(c.Height, m.Height) - m.Height)
+		rtt, since = "-", "-"
+		state = unheard
+	}
+	return []string{
+		mark + m.ID, m.Addr, role, fmt.Sprint(m.Height), lag, fmt.Sprint(m.Term), state, heard, rtt, m.Version, since,
+	}
+}
+
+// replicaRow returns the table row for the replica that produced the report. Replicas are not members, so it is
+// missing from r.Nodes.
+func replicaRow(r *operator.Report) []string {
+	c := &r.Cluster
+	lag := "-"
+	if leader, ok := operator.MemberOf(c, c.Leader); ok {
+		lag = fmt.Sprint(max(leader.Height, c.Height) - c.Height)
+	}
+	return []string{
+		"  " + c.Node, "-", "replica", fmt.Sprint(c.Height), lag, "-", reasons(c.Problems), "self", "-", "-", "-",
+	}
+}
+
+func reasons(problems []api.Problem) string {
+	var words []string
+	for _, p := range problems {
+		words = append(words, string(p.Reason))
+	}
+	return cmp.Or(strings.Join(slices.Compact(words), ","), "ok")
+}
+
+func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }

@@ -1,0 +1,211 @@
+package command
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+)
+
+func newTxCosignCmd(p *Program) *cobra.Command {
+	tx := TxFlags{API: APIFlags{program: p}}
+	var yes bool
+	cmd := &cobra.Command{
+		Use: "cosign FILE --key FILE [--api URL[,URL..]]", Short: "Add a signature to a saved transaction",
+		Args: cobra.ExactArgs(1),
+		Long: "cosign reads a transaction saved with --save, prints each of its fields to stderr, and asks for\n" +
+			"confirmation before adding your signature to the file. This works offline. With --api, it sends\n" +
+			"the signed transaction instead of updating the file. A dry run does not send your signature, so it\n" +
+			"does not ask for confirmation. If the outcome is unknown, the exit status is 3: repeat the command.",
+		Example: "  baton tx cosign payment.json --api http://127.0.0.1:7002 --key second.json",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var req api.TxRequest
+			key, err := p.LoadAccountKey(tx.Key)
+			if err := errors.Join(err, readJSONFile(args[0], &req)); err != nil {
+				return err
+			}
+			if len(tx.API.urls) == 0 && tx.dryRun {
+				return errors.New("--dry-run needs --api")
+			}
+			review, err := newPayloadReview(req.Payload)
+			if err != nil {
+				return fmt.Errorf("%s: %w", args[0], err)
+			}
+			own, err := client.AccountOf(key)
+			if err != nil {
+				return err
+			}
+			cmd.PrintErr(review.fields.String())
+			if !yes && !tx.dryRun && !confirm(cmd, review.question(own)) {
+				return errors.New("nothing was signed: answer yes, or use --yes in a script")
+			}
+			signed, err := client.Cosign(req.Tx(), key)
+			if err != nil {
+				return err
+			}
+			if len(tx.API.urls) == 0 {
+				return IgnoreNotSent(tx.saveTx(cmd, args[0], signed))
+			}
+			ctx, c, done, err := tx.API.Open(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer done()
+			if tx.dryRun {
+				return IgnoreNotSent(tx.reportFailure(cmd, txFailure{}, tx.printDryRun(ctx, cmd, c, signed)))
+			}
+			receipt, err := c.Submit(ctx, signed)
+			if err != nil {
+				return tx.reportFailure(cmd, txFailure{Hash: signed.Hash(), mayBeResend: true}, err)
+			}
+			return tx.printReceipt(cmd, receipt)
+		},
+	}
+	flagset.AddKey(cmd, &tx.Key)
+	cmd.Flags().StringSliceVar(&tx.API.urls, "api", nil, "API addresses of one or more nodes: http://host:port[,...]")
+	tx.API.token.Add(cmd, p)
+	cmd.Flags().DurationVar(&tx.API.timeout, "timeout", time.Minute, "how long to retry")
+	cmd.Flags().BoolVar(&yes, "yes", false, "sign without asking")
+	tx.addDryRun(cmd)
+	flagset.AddJSON(cmd, &tx.AsJSON)
+	return cmd
+}
+
+// confirm prints question to stderr, and reports whether the user answers "y" or "yes" on stdin.
+func confirm(cmd *cobra.Command, question string) bool {
+	cmd.PrintErr(question + " [yes/no] ")
+	answer := make(chan string, 1)
+	go func() { // read in a goroutine, because a signal does not interrupt a read from stdin
+		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
+		answer <- line
+	}()
+	var line string
+	select {
+	case line = <-answer:
+	case <-cmd.Context().Done():
+	}
+	if !strings.HasSuffix(line, "\n") {
+		cmd.PrintErrln()
+	}
+	return slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(line)))
+}
+
+// payloadReview renders someone else's transaction payload for a cosigner to read before signing. The payload is
+// untrusted, so its author must not be able to control the layout or to print anything but printable ASCII.
+type payloadReview struct {
+	fields strings.Builder // one line per value, in payload order
+	types  map[string]int  // the number of messages of each type
+
+	account, publicKey string // the payload's "account" and "public_key" fields, quoted
+}
+
+func newPayloadReview(payload string) (*payloadReview, error) {
+	if !json.Valid([]byte(payload)) {
+		return nil, errors.New("the payload is not JSON")
+	}
+	tokens := json.NewDecoder(strings.NewReader(payload))
+	tokens.UseNumber()
+	r := &payloadReview{types: map[string]int{}}
+	return r, r.addValue(tokens, "")
+}
+
+// maxPathBytes limits the length of a value's JSON path. Every output line repeats its path, so long paths would let a
+// small payload produce huge output.
+const maxPathBytes = 1000
+
+var (
+	plainName   = regexp.MustCompile(`^\w+$`)
+	messageType = regexp.MustCompile(`^\.messages\[\d+\]\.type$`)
+)
+
+// addValue renders the next JSON value. It reads tokens instead of decoding into a map, which would hide the first of
+// two duplicate fields.
+func (r *payloadReview) addValue(tokens *json.Decoder, path string) error {
+	if len(path) > maxPathBytes {
+		return errors.New("the payload is nested too deeply, or the name of a field is too long")
+	}
+	token, err := tokens.Token()
+	if err != nil {
+		return err
+	}
+	var text string
+	switch token := token.(type) {
+	case json.Delim:
+		if tokens.More() {
+			return r.addElements(tokens, path, token == '{')
+		}
+		end, err := tokens.Token()
+		if err != nil {
+			return err
+		}
+		text = fmt.Sprintf("%v%v", token, end)
+	case string:
+		text = strconv.QuoteToASCII(token)
+	case nil:
+		text = "null"
+	default:
+		text = fmt.Sprint(token)
+	}
+	switch {
+	case messageType.MatchString(path):
+		r.types[text]++
+	case path == ".account":
+		r.account = text
+	case path == ".public_key":
+		r.publicKey = text
+	}
+	fmt.Fprintf(&r.fields, "%-24s %s\n", strings.TrimPrefix(path, "."), text)
+	return nil
+}
+
+// addElements renders the elements of an object or array whose opening delimiter has already been read.
+func (r *payloadReview) addElements(tokens *json.Decoder, path string, object bool) error {
+	for i := 0; tokens.More(); i++ {
+		element := fmt.Sprintf("%s[%d]", path, i)
+		if object {
+			token, err := tokens.Token()
+			if err != nil {
+				return err
+			}
+			name := fmt.Sprint(token)
+			if !plainName.MatchString(name) {
+				name = strconv.QuoteToASCII(name)
+			}
+			element = path + "." + name
+		}
+		if err := r.addValue(tokens, element); err != nil {
+			return err
+		}
+	}
+	_, err := tokens.Token()
+	return err
+}
+
+// question returns the confirmation prompt. It repeats the account and the message types, because a long payload
+// scrolls them off the screen. own is the signing key's own account. The signature would be valid for that account
+// too, so the prompt warns if the transaction acts on it.
+func (r *payloadReview) question(own []byte) string {
+	whose := "the"
+	account := cmp.Or(r.account, r.publicKey)
+	if strings.EqualFold(account, fmt.Sprintf(`"%x"`, own)) {
+		whose = "YOUR OWN"
+	}
+	var counts []string
+	for _, name := range slices.Sorted(maps.Keys(r.types)) {
+		counts = append(counts, fmt.Sprintf("%d x %.70s", r.types[name], name))
+	}
+	return fmt.Sprintf("Sign %s for %s account %.70s?", strings.Join(counts, ", "), whose, account)
+}

@@ -1,0 +1,105 @@
+package command
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+)
+
+// `tx cosign` must show every message in the payload. For example, a carriage return is valid white space in JSON, but
+// printing it would make a terminal overwrite the preceding message with the transfer.
+func TestCosignHidesNoMessage(t *testing.T) {
+	const payload = `{"account":"ab","messages":[` + "\n" +
+		`{"type":"\u0073et_threshold","threshold":1},` + "\r" +
+		`{"type":"transfer","amount":"5","amount":"6","a\nb":[],"note":"\u001b[2J` + "\u202e" + `"}]}`
+	const shown = `account                  "ab"
+messages[0].type         "set_threshold"
+messages[0].threshold    1
+messages[1].type         "transfer"
+messages[1].amount       "5"
+messages[1].amount       "6"
+messages[1]."a\nb"       []
+messages[1].note         "\x1b[2J\u202e"
+`
+	const asked = shown + `Sign 1 x "set_threshold", 1 x "transfer" for the account "ab"? [yes/no] `
+	key, _ := newKeyFile(t)
+	for _, c := range []struct {
+		flag, answer, stderr string
+		signs                bool
+	}{
+		{"--yes=false", "", asked + "\n", false},
+		{"--yes=false", "\n", asked, false},
+		{"--yes=false", "no\n", asked, false},
+		{"--yes=false", "yes\n", asked, true},
+		{"--yes", "", shown, true},
+	} {
+		file := filepath.Join(t.TempDir(), "tx.json")
+		if err := writeJSONFile(file, api.TxRequest{Payload: payload}); err != nil {
+			t.Fatal(err)
+		}
+		before, errBefore := os.ReadFile(file)
+		var stdout, stderr strings.Builder
+		root := newRoot(batonProgram())
+		root.SetArgs([]string{"tx", "cosign", file, "--key", key, c.flag})
+		root.SetIn(strings.NewReader(c.answer))
+		root.SetOut(&stdout)
+		root.SetErr(&stderr)
+		completeHelp(root)
+		err := root.ExecuteContext(t.Context())
+		after, errAfter := os.ReadFile(file)
+		if err := errors.Join(errBefore, errAfter); err != nil {
+			t.Fatal(err)
+		}
+		if (err == nil) != c.signs || bytes.Equal(before, after) == c.signs || stderr.String() != c.stderr {
+			t.Errorf("%s with %q: error %v, stderr:\n%s\nfile:\n%s", c.flag, c.answer, err, &stderr, after)
+		}
+	}
+}
+
+// The prompt names the account that pays. If the account field is omitted, the payload's author can set public_key to
+// the cosigner's own key, and so make the cosigner pay.
+func TestCosignNamesTheAccount(t *testing.T) {
+	for payload, want := range map[string]string{
+		`{"public_key":"AB"}`:                `YOUR OWN account "AB"`,
+		`{"account":"ab","public_key":"cd"}`: `YOUR OWN account "ab"`,
+		`{"account":"cd","public_key":"ab"}`: `the account "cd"`,
+	} {
+		review, err := newPayloadReview(payload)
+		if err != nil {
+			t.Fatal(err)
+		}
+		clitest.MustHave(t, review.question([]byte{0xab}), want)
+	}
+}
+
+// Errors, JSON output and logs can all contain bytes chosen by a client, so each must escape terminal control
+// characters.
+func TestOutputControlsNoTerminal(t *testing.T) {
+	const hostile = "a\x1b[2J\r\u009b\u202e\U000e0001\x7fé"
+	var asJSON, logged strings.Builder
+	cmd := &cobra.Command{}
+	cmd.SetOut(&asJSON)
+	var decoded string
+	if err := errors.Join(output.JSON(cmd, hostile), json.Unmarshal([]byte(asJSON.String()), &decoded)); err != nil ||
+		decoded != hostile {
+		t.Errorf("the JSON is that of %q: %v", decoded, err)
+	}
+	log := newLogger(&logged, config.Log{Level: "info", Format: "console"})
+	log.Info().Str("field", hostile).Err(errors.New(hostile)).Msg(hostile)
+	for _, text := range []string{oneLine(errors.New(hostile)), asJSON.String(), logged.String()} {
+		if strings.ContainsAny(text, "\x1b\r\u009b\u202e\U000e0001\x7f") || !strings.Contains(text, "é") {
+			t.Errorf("the output is %q", text)
+		}
+	}
+}

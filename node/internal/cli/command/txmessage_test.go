@@ -1,0 +1,88 @@
+package command
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/cli/clitest"
+)
+
+// diary is an application that stores notes. Its versions accept different messages.
+type diary struct {
+	chain.Handlers
+	version string
+}
+
+func (diary) Name() string                                 { return "diary" }
+func (d diary) CodeVersion() string                        { return d.version }
+func (diary) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+
+type (
+	oldNote struct {
+		Day uint64 `json:"day"`
+	}
+	newNote struct {
+		Day  string `json:"day"`
+		Open bool   `json:"open"`
+	}
+)
+
+// note stores a note for a day.
+func note(ctx *chain.Context, day string) error { return ctx.Set([]byte(day), []byte("rain")) }
+
+// diaryProgram returns a program with two versions, and the config file and URL of a node that runs the first version.
+func diaryProgram(t *testing.T) (p *Program, conf, url string) {
+	t.Helper()
+	nothing := func(*chain.Context, struct{}) error { return nil }
+	one := diary{version: "diary-1", Handlers: chain.Handlers{
+		chain.On("note", func(ctx *chain.Context, m oldNote) error { return note(ctx, fmt.Sprint(m.Day)) }),
+		chain.On("early", nothing),
+	}}
+	two := diary{version: "diary-2", Handlers: chain.Handlers{
+		chain.On("note", func(ctx *chain.Context, m newNote) error { return note(ctx, m.Day) }),
+		chain.On("late", nothing),
+	}}
+	dir := filepath.Join(t.TempDir(), "cluster")
+	older := New("diary", allModules, one)
+	if code, _, stderr := older.run(t, "init", "--out", dir, "--nodes", "1", "--hosts", ownHost()); code != 0 {
+		t.Fatal(stderr)
+	}
+	u := &upgradeable{
+		newer: New("diary", allModules, two, one),
+		conf:  filepath.Join(dir, "node1", "config.json"),
+	}
+	t.Cleanup(u.start(t, u.newer))
+	u.await(t, "* node1", "status")
+	return u.newer, u.conf, "http://" + apiListen(t, u.conf)
+}
+
+// expect runs a command that must exit with status and print all of wants.
+func (p *Program) expect(t *testing.T, status int, args string, wants ...string) string {
+	t.Helper()
+	code, stdout, stderr := p.run(t, strings.Fields(args)...)
+	if code != status {
+		t.Fatalf("%s: status %d: %s%s", args, code, stdout, stderr)
+	}
+	clitest.MustHave(t, stdout+stderr, wants...)
+	return stdout
+}
+
+// A binary that contains two versions sends messages in the format of the version that the chain is running.
+func TestTxOfBothVersions(t *testing.T) {
+	p, conf, url := diaryProgram(t)
+	key, _ := newKeyFile(t)
+	to := " --api " + url + " --key " + key
+	p.expect(t, 0, "tx note --help", "diary-2: --day TEXT [--open]", "diary-1: --day N")
+	p.expect(t, 0, "tx early"+to, "final")
+	p.expect(t, 0, "tx note --day 5"+to, "final")
+	p.expect(t, 1, "tx note --day monday"+to, "the chain runs diary-1: --day: want a whole number")
+	p.expect(t, 1, "tx note --day 5 --open"+to, "does not accept --open")
+	p.expect(t, 1, "tx note"+to, "requires --day")
+	p.expect(t, 0, "upgrade propose --to diary-2 --wait 2m --config "+conf, "diary-2 since")
+	p.expect(t, 0, "tx late"+to, "final")
+	p.expect(t, 0, "tx note --day monday"+to, "final")
+	p.expect(t, 0, "tx note --day tuesday --open"+to, "final")
+}

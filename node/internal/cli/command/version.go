@@ -1,0 +1,43 @@
+package command
+
+import (
+	"runtime"
+	"runtime/debug"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+	"github.com/baton-ha/baton/node/internal/cli/output"
+)
+
+// version is set by the linker: -X github.com/baton-ha/baton/node/internal/cli/command.version=...
+var version string
+
+// codeVersion returns the version that the linker set, or else the version of the main module.
+func codeVersion(linked string) string {
+	if linked != "" {
+		return linked
+	}
+	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
+		return info.Main.Version
+	}
+	return "dev"
+}
+
+func newVersionCmd(p *Program) *cobra.Command {
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use: "version", Short: "Print the version of this binary", Args: cobra.NoArgs,
+		Example: "  baton version --json",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			version := codeVersion(p.version)
+			result := map[string]string{
+				"version": version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
+			}
+			return output.Result(cmd, asJSON, result, "%s %s (%s %s/%s)\n", p.Program, version, runtime.Version(),
+				runtime.GOOS, runtime.GOARCH)
+		},
+	}
+	flagset.AddJSON(cmd, &asJSON)
+	return cmd
+}

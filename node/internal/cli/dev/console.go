@@ -1,0 +1,187 @@
+package dev
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/node/internal/cli/terminal"
+)
+
+const (
+	// maxDescription is how many characters of a transaction's messages are printed.
+	maxDescription = 200
+	// maxRemembered is how many rejections are remembered in order to recognize copies.
+	maxRemembered = 10_000
+	// maxLine is the length, in bytes, at which a node's unfinished output line is printed anyway.
+	maxLine = 1 << 20
+)
+
+// console prints the activity of a chain. It is safe for concurrent use.
+type console struct {
+	mu         sync.Mutex
+	terminal   io.Writer
+	held       bytes.Buffer      // the lines from before the banner
+	out        io.Writer         // held, then terminal, then io.Discard
+	rejectedBy map[string]string // the node that first reported each rejection
+}
+
+func newConsole(out io.Writer) *console {
+	c := &console{terminal: out, rejectedBy: map[string]string{}}
+	c.out = &c.held
+	return c
+}
+
+// open prints the banner, followed by the lines that were held back.
+func (c *console) open(banner string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.out = c.terminal
+	_, _ = io.WriteString(c.out, banner+c.held.String())
+	c.held.Reset()
+}
+
+// close discards all further lines, such as the nodes' complaints about each other during the shutdown.
+func (c *console) close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.out = io.Discard
+}
+
+// printf prints one line with a timestamp. The arguments may be untrusted.
+func (c *console) printf(format string, args ...any) {
+	text := strings.ReplaceAll(terminal.Printable(fmt.Sprintf(format, args...)), "\n", " ")
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, _ = fmt.Fprintf(c.out, "%s  %s\n", time.Now().Format(time.TimeOnly), text)
+}
+
+// isCopy reports whether another node has already reported a rejection. Clients send a transaction to several nodes if
+// the first node is slow.
+func (c *console) isCopy(node, rejection string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.rejectedBy) >= maxRemembered {
+		clear(c.rejectedBy)
+	}
+	c.rejectedBy[rejection] = cmp.Or(c.rejectedBy[rejection], node)
+	return c.rejectedBy[rejection] != node
+}
+
+// accountName returns the name of a funded account, given its ID in hex, or "" for any other string.
+func accountName(id string) string { return namesByID()[id] }
+
+var namesByID = sync.OnceValue(func() map[string]string {
+	names := map[string]string{}
+	for _, name := range append(AccountNames(), workerName) {
+		names[Account(name).String()] = name
+	}
+	return names
+})
+
+// describe summarizes a transaction's payload, as in `alice: book seat="A1"`. The payload may be malformed.
+func describe(payload string) string {
+	var tx struct {
+		PublicKey string `json:"public_key"`
+		Account   string
+		Messages  []map[string]json.RawMessage
+	}
+	if json.Unmarshal([]byte(payload), &tx) != nil || len(tx.Messages) == 0 {
+		return shorten(payload, maxDescription)
+	}
+	var messages []string
+	for _, m := range tx.Messages {
+		messages = append(messages, strings.Trim(string(m["type"]), `"`)+formatFields(m, "type"))
+	}
+	sender := cmp.Or(tx.Account, tx.PublicKey)
+	const senderDigits = 8
+	return cmp.Or(accountName(sender), shorten(sender, senderDigits)) + ": " +
+		shorten(strings.Join(messages, "; "), maxDescription)
+}
+
+// formatFields returns " name=value" for each field that is not omitted.
+func formatFields(fields map[string]json.RawMessage, omit ...string) string {
+	var b strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		if value := string(fields[name]); !slices.Contains(omit, name) {
+			fmt.Fprintf(&b, " %s=%s", name, cmp.Or(accountName(strings.Trim(value, `"`)), value))
+		}
+	}
+	return b.String()
+}
+
+func shorten(text string, characters int) string {
+	if short := fmt.Sprintf("%.*s", characters, text); len(short) < len(text) {
+		return short + "…"
+	}
+	return text
+}
+
+// nodeLog receives the output of a node that logs JSON at debug level. It passes the lines that matter to a developer
+// to the console, and appends them and the informational lines to the node's log file.
+type nodeLog struct {
+	id, path string
+	console  *console
+	partial  []byte
+}
+
+// Write implements [io.Writer].
+func (l *nodeLog) Write(p []byte) (int, error) {
+	l.partial = append(l.partial, p...)
+	for {
+		line, rest, complete := bytes.Cut(l.partial, []byte("\n"))
+		if !complete && len(line) < maxLine {
+			return len(p), nil
+		}
+		l.partial = rest
+		// If the application has printed something without a newline, the node's next entry follows on the same line.
+		if i := bytes.Index(line, []byte(`{"level":"`)); i > 0 {
+			l.handle(line[:i])
+			line = line[i:]
+		}
+		l.handle(line)
+	}
+}
+
+func (l *nodeLog) handle(line []byte) {
+	var fields map[string]json.RawMessage
+	_ = json.Unmarshal(line, &fields) // a line that is not JSON has no fields
+	get := func(name string) (value string) {
+		_ = json.Unmarshal(fields[name], &value)
+		return value
+	}
+	switch level, message := get("level"), get("message"); {
+	case level == "" || message == "": // printed by the application or the Go runtime
+		l.console.printf("%s | %s", l.id, line)
+	case message == "rejected transaction":
+		if !l.console.isCopy(l.id, get("tx")+get("reason")) {
+			l.console.printf("rejected  %s: %s (%s)", describe(get("payload")), get("reason"),
+				cmp.Or(get("app_code"), get("code")))
+		}
+	case level == "debug":
+		return
+	case level == "info":
+	case strings.HasPrefix(message, "the worker died:"):
+		l.console.printf("%s has died (%s); restarting it", l.id, get("end"))
+	case level == "warn" && get("error") == "" && (get("reason") == "" || get("reason") == "killed"):
+		// Skip the routine warnings of a failover. Warnings about the application contain an error or a reason.
+	default:
+		l.console.printf("%s %s: %s%s", l.id, level, message, formatFields(fields, "level", "message", "time", "stack"))
+		for frame := range strings.Lines(get("stack")) {
+			l.console.printf("%s | %s", l.id, strings.TrimSuffix(frame, "\n"))
+		}
+	}
+	// The log is only a convenience, so a failure to write it must not stop the node.
+	if f, err := os.OpenFile(l.path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600); err == nil {
+		_, _ = fmt.Fprintf(f, "%s\n", line)
+		_ = f.Close()
+	}
+}

@@ -1,0 +1,256 @@
+// Package doctor tests the machines of a cluster and the network between them. Each running node takes its own
+// measurements, which works even without a leader. This package collects and evaluates the results.
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/shellquote"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/cli/host"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+const (
+	// slowFsync is the median fsync time above which we warn, because the disk then dominates transaction latency.
+	slowFsync = 50 * time.Millisecond
+	// The election timeout should be at least timeoutRoundTrips round trips and timeoutFsyncs fsyncs long.
+	timeoutRoundTrips = 10
+	timeoutFsyncs     = 5
+	// A clock offset above looseClock is a warning. Above wrongClock it is a failure, and the node raises an alarm.
+	looseClock = time.Second
+	wrongClock = 5 * time.Second
+)
+
+// Finding is the result of one test.
+type Finding struct {
+	Level   api.Level `json:"level"`
+	Subject string    `json:"subject"`
+	Text    string    `json:"text"`
+}
+
+// Diagnosis is the result of [Examine].
+type Diagnosis struct {
+	Level    api.Level `json:"level"` // the worst level of any finding
+	Findings []Finding `json:"findings"`
+	// Performance is the recommended value of raftify.performance, or 0 if no round trip was measured.
+	Performance int `json:"performance"`
+
+	rtt, fsync time.Duration // the worst values measured on any node
+}
+
+// Examine tests the files of node n, and then the disks, clocks and connections of all running members. For a replica
+// it tests only the local machine. If user is not empty, file access is checked as that user instead of the user of
+// the node's systemd unit. Failed tests are reported as findings; an error is returned only if the node's files are
+// invalid.
+func Examine(ctx context.Context, n *operator.Node, user string) (*Diagnosis, error) {
+	files, err := n.Binary.OpenNode(n.ConfigFile)
+	if err != nil {
+		return nil, err
+	}
+	d := &Diagnosis{}
+	d.checkFiles(ctx, n, files.Config, user)
+	if files.Config.Replica() {
+		d.checkOwnDisk(files.Config)
+	} else {
+		d.checkCluster(ctx, n, files)
+		d.checkBackups(ctx, n)
+	}
+	return d, nil
+}
+
+func (d *Diagnosis) add(level api.Level, subject, format string, args ...any) {
+	d.Findings = append(d.Findings, Finding{level, subject, fmt.Sprintf(format, args...)})
+	if d.Level == "" || level.ExitStatus() > d.Level.ExitStatus() {
+		d.Level = level
+	}
+}
+
+func (d *Diagnosis) checkFiles(ctx context.Context, n *operator.Node, c *config.Config, user string) {
+	const subject = "permissions"
+	if as, err := host.CheckAccess(ctx, n.ConfigFile, c, user); err != nil {
+		d.add(api.LevelCritical, subject, "%s", admin.OneLine(err))
+	} else {
+		d.add(api.LevelOK, subject, "%s can read the files and write to the directories; the keys are private",
+			cmp.Or(as, "this user"))
+	}
+	for _, path := range []string{n.ConfigFile, c.Paths().Genesis, c.Paths().DataDir} {
+		if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o002 != 0 {
+			d.add(api.LevelWarning, subject, "%s is world-writable: run chmod o-w %s", path,
+				shellquote.Path(path))
+		}
+	}
+}
+
+func (d *Diagnosis) checkOwnDisk(c *config.Config) {
+	var own api.Checkup
+	health.MeasureFsync(blockstore.Disk(), host.ExistingDir(c.Paths().DataDir), &own)
+	d.addDisk(c.ID, &own)
+}
+
+// checkOwnPorts checks that the local node, which is not running, would be able to listen on its ports.
+func (d *Diagnosis) checkOwnPorts(ctx context.Context, files *config.Node) {
+	c, hosts := files.Config, config.NodeConfig(files).Peer.Hosts()
+	var errs []error
+	gossip := net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort))
+	for _, addr := range []string{gossip, c.Peer.Listen, c.API.Listen} {
+		l, err := hosts.Listen(ctx, new(net.ListenConfig), addr)
+		if err == nil {
+			err = l.Close()
+		}
+		errs = append(errs, err)
+	}
+	if err := errors.Join(errs...); err != nil {
+		d.add(api.LevelCritical, c.ID, "cannot listen: %s", admin.OneLine(err))
+	} else {
+		d.add(api.LevelWarning, c.ID, "not running, and its ports are free: start it to test the connections to it")
+	}
+}
+
+func (d *Diagnosis) checkCluster(ctx context.Context, n *operator.Node, files *config.Node) {
+	answers, err := operator.Inspect[api.Checkup](ctx, n, api.TopicCheckup)
+	if err != nil {
+		d.add(api.LevelCritical, files.Config.ID, "%s", admin.OneLine(err))
+		return
+	}
+	stopped := ""
+	notRunning := func(a operator.Answer[api.Checkup]) bool { return a.Error == node.NotRunning }
+	if slices.ContainsFunc(answers, notRunning) {
+		stopped = files.Config.ID
+		d.checkOwnPorts(ctx, files)
+		d.checkOwnDisk(files.Config)
+	}
+	timeouts := map[int64]bool{}
+	for _, a := range answers {
+		switch {
+		case a.ID == stopped:
+		case a.Value == nil:
+			d.add(api.LevelCritical, a.ID, "no response from %s: %s", a.Addr, a.Error)
+		default:
+			d.addDisk(a.ID, a.Value)
+			d.addClock(a.ID, a.Value)
+			d.addRecipient(a.ID, a.Value, files.Config)
+			for _, path := range a.Value.Paths {
+				if path.To != stopped {
+					d.addPath(a.ID, path)
+				}
+			}
+			timeouts[a.Value.ElectionTimeoutMs] = true
+		}
+	}
+	if len(timeouts) > 1 {
+		d.add(api.LevelWarning, "timing", "the nodes have different election timeouts: see `baton config check`")
+	}
+	d.recommend(files.Config.RaftTiming().MinElection, files.Config.Raftify.Performance)
+}
+
+// checkBackups adds findings for the backup status that the running members report.
+func (d *Diagnosis) checkBackups(ctx context.Context, n *operator.Node) {
+	c, err := n.ClusterStatus(ctx)
+	if err != nil {
+		return // checkCluster has already reported that the cluster is unreachable
+	}
+	for _, m := range c.Members {
+		if p, found := health.Find(m.Problems, api.ReasonBackup); found {
+			d.add(api.LevelWarning, m.ID+" backup", "%s", p.Text)
+		}
+	}
+	d.add(api.LevelOK, "backup", "%s", cmp.Or(health.BackupText(c), "no backup has been made yet: see BACKUP.md"))
+}
+
+// addRecipient warns if a running node's backup.recipient differs from the one in the local config file.
+func (d *Diagnosis) addRecipient(id string, c *api.Checkup, local *config.Config) {
+	if want := api.BackupKeyID(local.Backup.Recipient); c.BackupKey != want {
+		d.add(api.LevelWarning, id+" backup", "backup.recipient differs from the config file of %s (key %s, here %s): "+
+			"set the same recipient on all nodes, and run `baton reload` on each", local.ID,
+			cmp.Or(c.BackupKey, "none"), cmp.Or(want, "none"))
+	}
+}
+
+func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
+
+func (d *Diagnosis) addDisk(id string, c *api.Checkup) {
+	median := micros(c.FsyncMicros)
+	d.fsync = max(d.fsync, median)
+	text := fmt.Sprintf("fsync takes %s, at worst %s", health.Length(median), health.Length(micros(c.WorstFsyncMicros)))
+	switch {
+	case c.FsyncError != "":
+		d.add(api.LevelCritical, id+" disk", "%s", c.FsyncError)
+	case median > slowFsync:
+		d.add(api.LevelWarning, id+" disk", "%s: this delays every transaction, so use an SSD", text)
+	default:
+		d.add(api.LevelOK, id+" disk", "%s", text)
+	}
+}
+
+func (d *Diagnosis) addClock(id string, c *api.Checkup) {
+	if c.ClockOffsetMs == nil {
+		d.add(api.LevelWarning, id+" clock", "offset unknown: this node cannot reach a majority of the voters")
+		return
+	}
+	offset := (time.Duration(*c.ClockOffsetMs) * time.Millisecond).Abs()
+	level, advice := api.LevelOK, ""
+	if offset > looseClock {
+		level, advice = api.LevelWarning, ": check `timedatectl`"
+	}
+	if offset > wrongClock {
+		level = api.LevelCritical
+	}
+	d.add(level, id+" clock", "differs by %s from the cluster's time%s", health.Length(offset), advice)
+}
+
+func (d *Diagnosis) addPath(from string, p api.Path) {
+	subject, found := from+" -> "+p.To, len(d.Findings)
+	d.rtt = max(d.rtt, micros(p.RTTMicros))
+	if p.GossipError != "" && p.PeerError != "" && !p.DatagramsBack {
+		d.add(api.LevelCritical, subject, "unreachable: %s", p.GossipError)
+		return
+	}
+	if p.GossipError != "" {
+		d.add(api.LevelCritical, subject, "TCP to the gossip port fails: %s", p.GossipError)
+	} else if !p.Large {
+		d.add(api.LevelCritical, subject, "small packets reach %s, but large packets do not: check the MTU", p.Addr)
+	}
+	if p.PeerError != "" {
+		d.add(api.LevelCritical, subject, "TCP to the peer port fails: %s", p.PeerError)
+	}
+	if len(d.Findings) == found {
+		d.add(api.LevelOK, subject, "round trip %s; both TCP ports and large packets work",
+			health.Length(micros(p.RTTMicros)))
+	}
+	if !p.DatagramsBack {
+		d.add(api.LevelCritical, p.To+" -> "+from, "UDP from %s to the gossip port does not arrive", p.Addr)
+	}
+}
+
+// recommend derives a value for raftify.performance from the measured round trip and fsync times, and warns if the
+// configured election timeout is too short.
+func (d *Diagnosis) recommend(timeout time.Duration, performance int) {
+	if d.rtt == 0 {
+		return
+	}
+	needed := max(timeoutRoundTrips*d.rtt, timeoutFsyncs*d.fsync)
+	const margin = 0.9 // tolerate noise: a round trip of 31 ms should get the same advice as one of 30 ms
+	d.Performance = max(1, int(math.Ceil(margin*float64(needed)/float64(driver.TimingOf(1).MinElection))))
+	level := api.LevelOK
+	if driver.TimingOf(d.Performance).MinElection > timeout {
+		level = api.LevelWarning
+	}
+	d.add(level, "timing", "raftify.performance should be at least %d on all nodes, for a round trip of %s and an "+
+		"fsync of %s; it is %d", d.Performance, health.Length(d.rtt), health.Length(d.fsync), performance)
+}

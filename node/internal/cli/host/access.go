@@ -1,0 +1,304 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"net/url"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/shellquote"
+)
+
+// usedPaths returns the existing files that a node reads, and the directories to which it writes.
+func usedPaths(file string, c *config.Config) (read, write []string) {
+	for _, path := range append([]string{file}, c.Files()...) {
+		if _, err := os.Stat(path); err == nil {
+			read = append(read, path)
+		}
+	}
+	write = []string{c.Paths().DataDir}
+	if !c.Replica() {
+		write = append(write, c.Paths().MetaDir)
+	}
+	if index, err := c.SQLiteFile(); err == nil && index != "" {
+		write = append(write, filepath.Dir(index))
+	}
+	return read, write
+}
+
+// CheckAccess returns an error if the node, when run by its systemd unit, could not read its files, write to its
+// directories or listen on its ports. It calls [ShareKeys] first. c is the config loaded from file. If name is not
+// empty, access is checked as that user instead of the unit's user. CheckAccess returns the user that it checked, or
+// "" for the current user.
+func CheckAccess(ctx context.Context, file string, c *config.Config, name string) (as string, err error) {
+	ShareKeys(ctx, c.Service())
+	read, write := usedPaths(file, c)
+	sandbox := checkSandbox(c, read, write)
+	as, err = checkUser(c, name, read, write)
+	return as, errors.Join(err, sandbox, checkAddresses(ctx, c))
+}
+
+// listeners returns the addresses on which a node listens. Some may be empty.
+func listeners(c *config.Config) []string {
+	addrs := []string{c.API.Listen, c.Sync.Listen}
+	if c.Replica() {
+		return addrs
+	}
+	return append(addrs, c.Peer.Listen, net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort)))
+}
+
+// checkAddresses returns an error if the node's own host name does not identify a reachable address, or if the node is
+// configured to listen on an address that this machine does not have. The second check skips configs without a systemd
+// unit, because they may be meant for another machine.
+func checkAddresses(ctx context.Context, c *config.Config) error {
+	cfg := config.NodeConfig(&config.Node{Config: c})
+	hosts := cfg.Peer.Hosts()
+	for _, text := range c.Upstream {
+		if u, err := url.Parse(text); err == nil {
+			hosts.Others = append(hosts.Others, u.Host)
+		}
+	}
+	checked := map[string]bool{"": true}
+	for _, addr := range listeners(c) {
+		host, _, _ := net.SplitHostPort(addr)
+		if checked[host] {
+			continue
+		}
+		checked[host] = true
+		if _, err := hosts.Outside(ctx, host); err != nil {
+			return fmt.Errorf("cannot listen on %s: %w", addr, err)
+		}
+		if c.Service().Unit == "" {
+			continue
+		}
+		l, err := hosts.Listen(ctx, new(net.ListenConfig), net.JoinHostPort(host, "0"))
+		if err != nil {
+			return fmt.Errorf("cannot listen on %s, which is not an address of this machine: %w", addr, err)
+		}
+		_ = l.Close()
+	}
+	// A node that listens on all addresses still needs its name, to advertise one of them.
+	if ip, _ := netip.ParseAddr(c.Raftify.BindAddr); ip.IsUnspecified() && !c.Replica() {
+		hosts.Self = cmp.Or(c.Raftify.AdvertiseAddr, hosts.Self)
+		host, _, _ := net.SplitHostPort(hosts.Self)
+		host = cmp.Or(host, hosts.Self)
+		_, err := hosts.Outside(ctx, host)
+		if err == nil && c.Service().Unit != "" {
+			_, err = net.DefaultResolver.LookupHost(ctx, host)
+		}
+		if err != nil {
+			return fmt.Errorf("cannot advertise this node's address: %w", err)
+		}
+	}
+	return nil
+}
+
+func checkUser(c *config.Config, name string, read, write []string) (as string, err error) {
+	s := c.Service()
+	dataDir := c.Paths().DataDir
+	if as = cmp.Or(name, s.Value("User")); as == "" {
+		return "", tryAccess(read, write, dataDir)
+	}
+	u, err := user.Lookup(as)
+	if err != nil {
+		return "", fmt.Errorf("look up the service user: %w", err)
+	}
+	if euid := os.Geteuid(); name == "" && euid != 0 && fmt.Sprint(euid) != u.Uid {
+		// only root can act as the service user, so just check that we can read the files
+		return "", tryAccess(read, nil, "")
+	}
+	// Skip state directories that are missing or have another owner: systemd creates or chowns them at startup.
+	for _, state := range stateDirs(s) {
+		if info, err := os.Stat(state); err != nil || fmt.Sprint(info.Sys().(*syscall.Stat_t).Uid) != u.Uid {
+			write = slices.DeleteFunc(write, func(dir string) bool { return Below(dir, state) })
+		}
+	}
+	groups, _ := u.GroupIds() // on error, only the primary group is used
+	for _, name := range s.Words("SupplementaryGroups") {
+		if g, err := user.LookupGroup(name); err == nil {
+			groups = append(groups, g.Gid)
+		}
+	}
+	if err := asUser(u, groups, func() error { return tryAccess(read, write, dataDir) }); err != nil {
+		return "", fmt.Errorf("as the user %s: %w; use chown or chmod", as, err)
+	}
+	return as, nil
+}
+
+func stateDirs(s config.Service) []string {
+	dirs := s.Words("StateDirectory")
+	for i := range dirs {
+		dirs[i] = filepath.Join("/var/lib", dirs[i])
+	}
+	return dirs
+}
+
+// checkSandbox returns an error if the unit's sandbox denies access to a path or port that the node needs. Where
+// possible, the error includes a command that installs a drop-in to allow it.
+func checkSandbox(c *config.Config, read, write []string) error {
+	s := c.Service()
+	enabled := func(key string) bool {
+		return !slices.Contains([]string{"", "no", "false", "off", "0", "read-only"}, s.Value(key))
+	}
+	var errs []error
+	bound := append(s.Words("BindPaths"), s.Words("BindReadOnlyPaths")...)
+	for _, path := range slices.Concat(read, write) {
+		if (enabled("ProtectHome") && Below(path, "/home", "/root", "/run/user") ||
+			enabled("PrivateTmp") && Below(path, "/tmp", "/var/tmp")) && !Below(path, bound...) {
+			errs = append(errs, fmt.Errorf("%s cannot access home or temporary directories: move %s",
+				s.Unit, realPath(path)))
+		}
+	}
+	if len(errs) > 0 || s.Unit == "" {
+		return errors.Join(errs...)
+	}
+	var forbidden, lines []string
+	mustExist := s.Words("ReadWritePaths")
+	writable := slices.Concat(stateDirs(s), s.Words("ReadWritePaths"), s.Words("BindPaths"))
+	for _, dir := range write {
+		if s.Value("ProtectSystem") != "strict" || Below(dir, writable...) {
+			continue
+		}
+		dir = realPath(dir)
+		mustExist = append(mustExist, dir)
+		writable = append(writable, dir)
+		forbidden = append(forbidden, "write to "+dir)
+		word := unitWord(dir)
+		lines = append(lines, "[Unit]", "RequiresMountsFor="+word, "[Service]", "ReadWritePaths="+word)
+	}
+	for _, dir := range mustExist {
+		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) && filepath.IsAbs(dir) {
+			errs = append(errs, fmt.Errorf("%s does not exist: mount it, or run `install -d -o %s %s`", dir,
+				s.Value("User"), shellquote.Word(dir)))
+		}
+	}
+	const bind = "CAP_NET_BIND_SERVICE" // has no effect inside a user namespace (PrivateUsers)
+	mayBind := slices.Contains(s.Words("AmbientCapabilities"), bind) && !enabled("PrivateUsers") &&
+		slices.Contains(s.Words("CapabilityBoundingSet"), bind)
+	if port := privilegedPort(c); port > 0 && !mayBind && s.Value("User") != "" {
+		forbidden = append(forbidden, fmt.Sprint("listen on port ", port))
+		lines = append(lines, "[Service]", "AmbientCapabilities="+bind, "CapabilityBoundingSet="+bind,
+			"PrivateUsers=no")
+	}
+	if len(lines) == 0 {
+		return errors.Join(errs...)
+	}
+	return errors.Join(append(errs, fmt.Errorf("%s may not %s; add this drop-in: %s && systemctl daemon-reload", s.Unit,
+		strings.Join(forbidden, " or "), dropInCommand("/etc/systemd/system/"+s.Unit+".d", lines)))...)
+}
+
+// dropInCommand returns the shell command that appends lines to sandbox.conf in dir.
+func dropInCommand(dir string, lines []string) string {
+	words := make([]string, len(lines))
+	for i, line := range lines {
+		words[i] = shellquote.Word(line)
+	}
+	return fmt.Sprintf(`mkdir -p %s && printf '%%s\n' %s >>%[1]s/sandbox.conf`, shellquote.Word(dir),
+		strings.Join(words, " "))
+}
+
+// unitWord quotes and escapes path for use as a list entry in a unit file; see systemd.syntax(7).
+func unitWord(path string) string {
+	path = strings.ReplaceAll(path, "%", "%%")
+	if !strings.ContainsAny(path, ` "'\`) {
+		return path
+	}
+	return `"` + strings.NewReplacer(`"`, `\"`, `\`, `\\`).Replace(path) + `"`
+}
+
+// privilegedPort returns one of the node's ports that requires CAP_NET_BIND_SERVICE, or 0 if there is none.
+func privilegedPort(c *config.Config) int {
+	free := 1024
+	if text, err := os.ReadFile("/proc/sys/net/ipv4/ip_unprivileged_port_start"); err == nil {
+		free, _ = strconv.Atoi(strings.TrimSpace(string(text)))
+	}
+	for _, addr := range listeners(c) {
+		_, text, _ := net.SplitHostPort(addr)
+		if port, _ := strconv.Atoi(text); 0 < port && port < free {
+			return port
+		}
+	}
+	return 0
+}
+
+// Below reports whether path is equal to or inside one of dirs. Entries of dirs may start with systemd's "-" and "+"
+// prefixes.
+func Below(path string, dirs ...string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool {
+		rest, err := filepath.Rel(realPath(strings.TrimLeft(dir, "-+")), realPath(path))
+		return err == nil && filepath.IsLocal(rest)
+	})
+}
+
+// realPath returns the absolute form of path with symlinks resolved. The path need not exist.
+func realPath(path string) string {
+	path, _ = filepath.Abs(path)
+	existing := ExistingDir(path)
+	resolved, _ := filepath.EvalSymlinks(existing)
+	return filepath.Join(cmp.Or(resolved, existing), strings.TrimPrefix(path, existing))
+}
+
+// tryAccess checks that it can read each file, and create a file in each directory (or in its nearest existing
+// parent). If dataDir is one of the directories, the files in it must also be writable.
+func tryAccess(files, directories []string, dataDir string) error {
+	if !slices.Contains(directories, dataDir) {
+		dataDir = ""
+	}
+	var errs []error
+	try := func(path string, flag int) bool {
+		f, err := os.OpenFile(path, flag, 0)
+		if err == nil {
+			err = f.Close()
+		}
+		if errors.Is(err, fs.ErrPermission) {
+			errs = append(errs, err)
+		}
+		return !errors.Is(err, fs.ErrPermission)
+	}
+	for _, path := range files {
+		try(path, os.O_RDONLY)
+	}
+	entries, _ := os.ReadDir(dataDir) // the write test below reports any error
+	for _, e := range entries {
+		// Skip the lock file: closing it would release the lock of a node running in this process.
+		if e.Type().IsRegular() && e.Name() != "LOCK" && !try(filepath.Join(dataDir, e.Name()), os.O_RDWR) {
+			break // reporting one file is enough
+		}
+	}
+	for _, dir := range directories {
+		f, err := os.CreateTemp(ExistingDir(dir), ".probe-*")
+		if err == nil {
+			err = errors.Join(f.Close(), os.Remove(f.Name()))
+		}
+		if errors.Is(err, syscall.ENOSPC) && dir != dataDir {
+			continue // a node needs free space only in its data directory to start
+		}
+		if failed, ok := errors.AsType[*fs.PathError](err); ok {
+			errs = append(errs, fmt.Errorf("write to %s: %w", ExistingDir(dir), failed.Err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// ExistingDir returns dir if it exists, and otherwise its nearest existing parent.
+func ExistingDir(dir string) string {
+	for dir != filepath.Dir(dir) {
+		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		dir = filepath.Dir(dir)
+	}
+	return dir
+}

@@ -1,0 +1,155 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+)
+
+// Addition is the result of [Node.Add] for one node.
+type Addition struct {
+	config.JoinResult
+	// Changed is false if the node had already been added, in which case no files were written.
+	Changed bool `json:"changed"`
+}
+
+// Add writes the files for new nodes and invites them to the cluster. A new node may reuse the ID and address of a
+// removed node. Add is idempotent: it skips a node that is already a member at the given address, and an invited node
+// whose files are still in its output directory. Any other invited node gets a new key. If Add fails, it removes the
+// files that it wrote.
+func (n *Node) Add(ctx context.Context, nodes []config.NewNode) ([]Addition, error) {
+	if err := n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status)); err != nil {
+		return nil, err
+	}
+	// Wait for a leader. Right after a recovery, for example, there may not be one yet.
+	c, err := n.AwaitSafe(ctx, n.Timeout, func(c *api.Cluster) error {
+		if c.Leader == "" {
+			return fmt.Errorf("the cluster has no leader: see `%s status`", n.Binary.Program)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	var status api.Status
+	if err := n.Call(ctx, http.MethodGet, "/status", nil, &status); err != nil {
+		return nil, err
+	}
+	results := make([]Addition, len(nodes))
+	var missing []config.NewNode
+	for i, x := range nodes {
+		results[i].ID = x.ID
+		switch m, member := MemberOf(c, x.ID); {
+		case member && !hasHost(m.Addr, x):
+			return nil, fmt.Errorf("%s is a member at %s: choose another id, or use `%s member replace`", x.ID, m.Addr,
+				n.Binary.Program)
+		case !member && !n.hasInvitedFiles(&status, x):
+			results[i].Changed = true
+			missing = append(missing, x)
+		}
+	}
+	written, err := n.invite(ctx, missing)
+	if err != nil {
+		return nil, err
+	}
+	for i := range results {
+		if results[i].Changed {
+			results[i].JoinResult, written = written[0], written[1:]
+		}
+	}
+	return results, nil
+}
+
+// hasHost reports whether the gossip address addr matches x.Host, including the port if x.Host specifies one.
+func hasHost(addr string, x config.NewNode) bool {
+	given, _, _ := strings.Cut(x.Host, "=")
+	host, _, _ := net.SplitHostPort(addr)
+	return given == addr || given == host
+}
+
+// hasInvitedFiles reports whether x.Out already contains files for x with a key that the cluster has invited.
+func (n *Node) hasInvitedFiles(status *api.Status, x config.NewNode) bool {
+	cfg, err := n.Binary.Load(filepath.Join(x.Out, "config.json"))
+	if err != nil {
+		return false
+	}
+	self, _ := cfg.Self()
+	return self.ID == x.ID && slices.Contains(status.InvitedKeys, self.PublicKey) && hasHost(cfg.Raftify.Gossip(), x)
+}
+
+// invite writes the files for nodes that are not yet members, and registers their keys with the cluster.
+func (n *Node) invite(ctx context.Context, nodes []config.NewNode) ([]config.JoinResult, error) {
+	if len(nodes) == 0 {
+		return nil, nil
+	}
+	written, err := n.writeFiles(config.JoinOptions{Nodes: nodes, Replace: true})
+	if err != nil {
+		return nil, err
+	}
+	for _, x := range written {
+		if err := n.admit(ctx, x, api.MemberAdd, false); err != nil {
+			return nil, discard(written, err)
+		}
+	}
+	return written, nil
+}
+
+// WriteFiles writes the files for new nodes without changing the cluster. It works whether or not n is running.
+func (n *Node) WriteFiles(nodes []config.NewNode) ([]config.JoinResult, error) {
+	return n.writeFiles(config.JoinOptions{Nodes: nodes})
+}
+
+// admit sends the membership request op, which registers a node's key and addresses with the cluster.
+func (n *Node) admit(ctx context.Context, x config.JoinResult, op string, force bool) error {
+	req := api.MemberRequest{Op: op, ID: x.ID, Key: x.PublicKey, Addr: x.Gossip, PeerAddr: x.Peer, Force: force}
+	return n.Call(ctx, http.MethodPost, "/members", req, new(api.Members))
+}
+
+// discard removes newly written files after a failed membership change, so that the operator can repeat the same
+// command. This is safe even if the change did take effect: nobody holds the registered key, and the next attempt
+// replaces it.
+func discard(written []config.JoinResult, cause error) error {
+	return errors.Join(fmt.Errorf("%w; no files were written, so you can repeat the command", cause),
+		config.RemoveFiles(written))
+}
+
+// writeFiles writes the files for opts.Nodes. It takes the member list and the processor key from what n has stored,
+// because n's config file is not updated when they change.
+func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) {
+	cfg, err := n.Binary.Load(n.ConfigFile)
+	if err != nil {
+		return nil, err
+	}
+	like := config.NodeConfig(&config.Node{Config: cfg})
+	stored, err := like.PeersFile().Newest(like.DataDir, like.Peer.Peers)
+	if err != nil {
+		return nil, err
+	}
+	for _, x := range stored.Peers {
+		if x.ID == cfg.ID {
+			x.Peer, x.Gossip = like.Peer.Self().Addr, cfg.Raftify.Gossip()
+		}
+		if !x.Removed && x.Gossip != "" {
+			opts.Peers = append(opts.Peers, config.Peer{ID: x.ID, Addr: x.Peer, PublicKey: x.Key.String()})
+			opts.PeerList = append(opts.PeerList, x.Gossip)
+		}
+	}
+	// Open the key ring only if there is one, because that may require a passphrase.
+	if keyring.Stored(blockstore.Disk(), like.MetaDir, cfg.ID) {
+		if opts.ProcessorKey, _, err = n.Binary.PresentKeyFile(n.ConfigFile); err != nil {
+			return nil, err
+		}
+	}
+	opts.Like = n.ConfigFile
+	return n.Binary.Join(opts)
+}

@@ -1,0 +1,96 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/cli/host"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
+)
+
+// bootstrapWait is how long Bootstrap waits for nodes that are starting.
+const bootstrapWait = 10 * time.Second
+
+// BootstrapResult is the result of [Node.Bootstrap].
+type BootstrapResult struct {
+	ChainID string `json:"chain_id"`
+	// Nodes are the initial members.
+	Nodes []string `json:"nodes"`
+	// Changed is false if the cluster already exists.
+	Changed bool `json:"changed"`
+}
+
+// Bootstrap authorizes the first start of a chain. It does nothing if the cluster already exists. It fails if the
+// cluster once existed but no reachable node still has its data. veto is the caller's evidence that the chain has run
+// before, such as an existing backup, or nil if there is none.
+func (n *Node) Bootstrap(ctx context.Context, veto error) (*BootstrapResult, error) {
+	files, err := n.Binary.Open(n.ConfigFile)
+	if err != nil {
+		return nil, err
+	}
+	if files.Config.Replica() {
+		return nil, errReplica
+	}
+	cfg := config.NodeConfig(files)
+	if err = veto; err == nil {
+		err = n.permitBootstrap(ctx, &cfg)
+	}
+	if err != nil && n.hasOtherChain(ctx, &cfg) {
+		return nil, fmt.Errorf("cannot bootstrap: %s contains a chain with a different genesis file", cfg.DataDir)
+	}
+	if err != nil && !n.clusterExists(ctx, &cfg) {
+		return nil, fmt.Errorf("cannot bootstrap: %w", err)
+	}
+	return &BootstrapResult{ChainID: files.Genesis.ChainID, Nodes: cfg.InitialMembers(), Changed: err == nil}, nil
+}
+
+// hasOtherChain reports whether the data directory is known to belong to a different genesis file than the config's.
+func (n *Node) hasOtherChain(ctx context.Context, cfg *node.Config) bool {
+	want, err := n.Binary.GenesisHash(cfg.Genesis, StoppedDir(cfg.DataDir))
+	stored := readStoredChain(ctx, cfg.DataDir, [32]byte{})
+	if !stored.running {
+		err = errors.Join(err, host.RestoreOwner(cfg.DataDir))
+	}
+	return err == nil && stored.genesis != block.Hash{} && stored.genesis != want
+}
+
+// clusterExists reports whether a running member, or the data directory of this node, belongs to a cluster.
+func (n *Node) clusterExists(ctx context.Context, cfg *node.Config) bool {
+	if view, err := n.ClusterStatus(ctx); err == nil && view.ConfigVersion > 0 {
+		return true
+	}
+	found := cfg.HasChain()
+	return host.RestoreOwner(cfg.DataDir) == nil && found
+}
+
+// permitBootstrap asks the running node to authorize the bootstrap. If this node is stopped and is the one that
+// proposes the first configuration, permitBootstrap writes the permission to its data directory instead.
+func (n *Node) permitBootstrap(ctx context.Context, cfg *node.Config) error {
+	proposer := cfg.InitialMembers()[0]
+	for end := time.Now().Add(min(bootstrapWait, n.Timeout)); ; {
+		err := n.Call(ctx, http.MethodPost, "/bootstrap", nil, &struct{}{})
+		stopped := errors.Is(err, admin.ErrNoNode)
+		if stopped && proposer == cfg.ID {
+			if view, err := n.ClusterStatus(ctx); err == nil && health.WhyNoBootstrap(view) != "" {
+				return fmt.Errorf("%w: %s", node.ErrChainExists, health.WhyNoBootstrap(view))
+			}
+			return errors.Join(cfg.PermitBootstrap(), host.RestoreOwner(cfg.DataDir))
+		}
+		refused, ok := errors.AsType[*admin.Refusal](err)
+		if !stopped && (!ok || refused.Code != api.CodeUnavailable) {
+			return err
+		}
+		if time.Now().After(end) || !wait.Sleep(ctx, PollInterval) {
+			return fmt.Errorf("%w; start the nodes first, or run this command on %s", err, proposer)
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/health"
+)
+
+// Comparison describes how a node's files differ from the settings of the running cluster.
+type Comparison struct {
+	// Compared lists the other nodes that responded.
+	Compared []string `json:"compared"`
+	// Differences lists the differences that do not prevent the node from working. They are expected while a setting
+	// is being changed one node at a time.
+	Differences []string `json:"differences"`
+
+	fatal []error
+}
+
+// compareWithCluster compares a processor's files with the settings of the other running nodes. genesis is the hash of
+// the processor's block 0, or zero if unknown.
+func (n *Node) compareWithCluster(ctx context.Context, files *config.Node, genesis block.Hash) Comparison {
+	out := Comparison{Compared: []string{}, Differences: []string{}}
+	answers, err := Inspect[api.Settings](ctx, n, api.TopicSettings)
+	if err != nil {
+		out.Differences = append(out.Differences, "not compared with the cluster: "+admin.OneLine(err))
+	}
+	cfg := withStoredPeers(files)
+	own := cfg.Settings()
+	own.Genesis = genesis
+	by := map[string][]string{} // maps each difference to the nodes that have it
+	fatal := map[string]bool{}
+	for _, a := range answers {
+		var texts []string
+		switch {
+		case a.ID == cfg.ID && a.Value != nil && a.Value.Tokens != own.Tokens:
+			texts = []string{"api.auth has changed, and needs `baton reload`"}
+		case a.ID == cfg.ID:
+		case a.Error == node.KeyRefused:
+			texts = []string{"the key of this node is refused: it was removed or replaced, or has not been added yet"}
+		case a.Value != nil:
+			out.Compared = append(out.Compared, a.ID)
+			texts = differences(cfg.ID, &own, a.Value, fatal)
+		}
+		for _, text := range texts {
+			by[text] = append(by[text], health.Name(a.ID, a.Addr))
+		}
+	}
+	for _, text := range slices.Sorted(maps.Keys(by)) {
+		line := "on " + strings.Join(by[text], ", ") + ": " + text
+		if fatal[text] {
+			out.fatal = append(out.fatal, errors.New(line))
+		} else {
+			out.Differences = append(out.Differences, line)
+		}
+	}
+	return out
+}
+
+// differences describes how another node's settings differ from those of node self. For each description, it records
+// in fatal whether the difference would prevent self from working.
+func differences(self string, own, other *api.Settings, fatal map[string]bool) (texts []string) {
+	add := func(differs, isFatal bool, format string, args ...any) {
+		if differs {
+			texts = append(texts, fmt.Sprintf(format, args...))
+			fatal[texts[len(texts)-1]] = isFatal
+		}
+	}
+	add(!own.Genesis.IsZero() && own.Genesis != other.Genesis, true, "genesis.json is different")
+	add(own.Performance != other.Performance, false, "raftify.performance is %d, here %d", other.Performance,
+		own.Performance)
+	add(own.Performance == other.Performance && own.ElectionTimeoutMs != other.ElectionTimeoutMs, false,
+		"the election timeout is %d ms, here %d ms", other.ElectionTimeoutMs, own.ElectionTimeoutMs)
+	add(own.KickAfterMs != other.KickAfterMs, false, "raftify.kick_after is %d s, here %d s", other.KickAfterMs/1000,
+		own.KickAfterMs/1000)
+	add(other.AppSection && !own.AppSection, false, "the config has an app section, but the local config does not")
+	add(own.Tokens != "" && other.Tokens == "", false, "the API does not require a token, but the local config does")
+	add(other.Tokens != "" && own.Tokens != other.Tokens, false, "the loaded tokens differ from those in the local "+
+		"api.auth")
+	for id, key := range other.Peers {
+		mine, known := own.Peers[id]
+		add(!known, false, "%s is a member, but is missing from the local peer.peers", id)
+		add(known && mine != key, id == self, "%s has the key %.16s, but the local peer.peers lists %.16s",
+			id, key, mine)
+	}
+	for id := range own.Peers {
+		_, known := other.Peers[id]
+		add(!known, false, "%s is not a member, but is listed in the local peer.peers", id)
+	}
+	return texts
+}

@@ -1,0 +1,53 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/history"
+)
+
+// History merges the event timelines of all members that respond. If the local node does not respond, its journal is
+// read from disk. If since is not 0, events older than that are left out. missing lists each node whose events could
+// not be fetched, with the reason.
+func (n *Node) History(ctx context.Context, since time.Duration,
+) (entries []api.HistoryEntry, missing []string, err error) {
+	cfg, err := n.Binary.Load(n.ConfigFile)
+	if err != nil {
+		return nil, nil, err
+	}
+	answers, err := Inspect[[]api.HistoryEntry](ctx, n, api.TopicHistory)
+	missing = []string{}
+	if err != nil && cfg.Replica() {
+		return nil, nil, err
+	} else if err != nil {
+		missing = append(missing, "the other nodes: "+admin.OneLine(err))
+	}
+	var records [][]api.HistoryEntry
+	own := false
+	for _, a := range answers {
+		if a.Value != nil {
+			records = append(records, *a.Value)
+			own = own || a.ID == cfg.ID
+		} else if a.ID != cfg.ID {
+			missing = append(missing, health.Name(a.ID, a.Addr)+": "+a.Error)
+		}
+	}
+	if !own {
+		journal, err := history.Open(blockstore.Disk(), cfg.Paths().MetaDir, cfg.ID)
+		if err != nil {
+			return nil, nil, fmt.Errorf("history of %s: %w", cfg.ID, err)
+		}
+		records = append(records, journal.Entries())
+	}
+	entries = slices.DeleteFunc(history.Merge(records...), func(e api.HistoryEntry) bool {
+		return since > 0 && time.Since(time.UnixMilli(e.Time)) > since
+	})
+	return entries, missing, nil
+}

@@ -1,0 +1,112 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
+)
+
+// MemberChange is the result of [Node.ChangeMembers].
+type MemberChange struct {
+	// Members are the members after the change.
+	Members api.Members
+	// RemovedSelf is true if the local node removed itself. Members is not set in that case, because a removed node
+	// receives no further configurations.
+	RemovedSelf bool
+}
+
+// ChangeMembers adds, promotes or removes a member, or turns this node into a learner. Unless req.Force is set, it
+// refuses to remove a vote that the cluster needs. If awaitVote is not 0, it waits up to that long for the member to
+// become a responsive voter.
+func (n *Node) ChangeMembers(ctx context.Context, req api.MemberRequest, awaitVote time.Duration,
+) (MemberChange, error) {
+	var own api.Status
+	if err := n.Call(ctx, http.MethodGet, "/status", nil, &own); err != nil {
+		return MemberChange{}, err
+	}
+	takesVote := req.Op == api.MemberRemove || req.Op == api.MemberLeave
+	if takesVote && !req.Force {
+		if err := n.checkLoss(ctx, cmp.Or(req.ID, own.ID)); err != nil {
+			return MemberChange{}, err
+		}
+	}
+	var members api.Members
+	err := n.Call(ctx, http.MethodPost, "/members", req, &members)
+	removesSelf := req.Op == api.MemberRemove && req.ID == own.ID && own.Leader != ""
+	if removesSelf && (err == nil || !admin.Rejected(err) && n.lockedOut(ctx)) {
+		return MemberChange{RemovedSelf: true}, nil
+	}
+	if err == nil && awaitVote > 0 {
+		members, err = n.awaitVote(ctx, req.ID, awaitVote)
+	}
+	return MemberChange{Members: members}, err
+}
+
+// checkLoss returns an error if the remaining voters could not form a working majority without member id. The leader
+// separately checks that they are responsive.
+func (n *Node) checkLoss(ctx context.Context, id string) error {
+	_, err := n.AwaitSafe(ctx, SettleTime, func(view *api.Cluster) error {
+		if _, member := MemberOf(view, id); !member || health.CountVoters(view).All <= 2 {
+			return nil // leave these cases to the leader, which gives a more specific error
+		}
+		if err := health.MayRemove(view, id); err != nil {
+			return fmt.Errorf("without %s there would be no majority: %w", id, err)
+		}
+		return nil
+	})
+	return err
+}
+
+// lockoutTime is how long a removed node may take to notice its removal.
+const lockoutTime = 15 * time.Second
+
+// lockedOut waits up to lockoutTime for the local node to notice that it has been removed, and reports whether it did.
+// The leader disconnects a removed node, so a node that removes itself may never get a response to its request.
+func (n *Node) lockedOut(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, lockoutTime)
+	defer cancel()
+	for range wait.Ticks(ctx, PollInterval, nil) {
+		var own api.Status
+		_ = n.Call(ctx, http.MethodGet, "/status", nil, &own) // on error, retry at the next tick
+		if _, removed := health.Find(own.Problems, api.ReasonRemoved); removed {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitVote polls the membership for up to limit, until member id is a voter and is responding.
+func (n *Node) awaitVote(ctx context.Context, id string, limit time.Duration) (api.Members, error) {
+	for end := time.Now().Add(limit); ; {
+		var members api.Members
+		switch err := n.Call(ctx, http.MethodGet, "/members", nil, &members); {
+		case err != nil, Votes(members, id) && !Silent(members, id):
+			return members, err
+		case !time.Now().Before(end):
+			return members, fmt.Errorf(
+				"%s is still not a voter after %v; the cluster will keep trying: check that the node is running, and "+
+					"read its log",
+				id, limit)
+		case !wait.Sleep(ctx, PollInterval):
+			return members, ctx.Err()
+		}
+	}
+}
+
+// Votes reports whether id is a voter.
+func Votes(m api.Members, id string) bool {
+	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && x.Voter })
+}
+
+// Silent reports whether id is a member that is not responding.
+func Silent(m api.Members, id string) bool {
+	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && !x.Alive })
+}

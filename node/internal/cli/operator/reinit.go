@@ -1,0 +1,274 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/health"
+)
+
+// ReinitOptions are the options of [Node.Reinit].
+type ReinitOptions struct {
+	// Force skips the check that the cluster can do without this node's data.
+	Force bool
+	// Delete deletes the contents of the data directory instead of moving the directory aside.
+	Delete bool
+}
+
+// ReinitResult is the result of [Node.Reinit].
+type ReinitResult struct {
+	DataDir string `json:"data_dir"`
+	// OldDir is the path to which the old directory was moved, or "" if its contents were deleted.
+	OldDir string `json:"old_dir"`
+	// Unique describes the history of which OldDir may contain the last copy, or is "" if none was found.
+	Unique string `json:"unique,omitempty"`
+}
+
+// Reinit gives a stopped node an empty data directory, so that it fetches the chain from its peers on its next start.
+// On a member, it first checks that the others have a leader, a majority and all history without this node.
+//
+// The members cannot fetch history from a replica, or from a node that a recovery has invited, so waiting would not
+// help. If such a node may hold the last copy of some history, Reinit moves its directory aside and reports that, but
+// refuses to delete it.
+func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult, err error) {
+	cfg, err := n.Binary.Load(n.ConfigFile)
+	if err != nil {
+		return res, err
+	}
+	res.DataDir, err = filepath.EvalSymlinks(cfg.Paths().DataDir)
+	if err != nil {
+		return res, fmt.Errorf("data_dir: %w; if the directory does not exist, just start the node", err)
+	}
+	var own localHistory
+	if !opts.Force {
+		own = readLocalHistory(cfg) // needs the directory's lock, so it must precede lockStopped
+	}
+	lock, err := lockStopped(ctx, res.DataDir)
+	if err != nil {
+		return res, err
+	}
+	defer lock.Close() //nolint:errcheck // only a lock
+	switch {
+	case opts.Force:
+	case cfg.Replica():
+		res.Unique = n.uniqueOnReplica(ctx, own)
+	default:
+		if res.Unique, err = n.checkDataUnneeded(ctx, own); err != nil {
+			return res, err
+		}
+	}
+	if res.Unique != "" && opts.Delete {
+		return res, fmt.Errorf("kept the data directory, because it may contain the last copy of %s: copy its "+
+			"contents elsewhere, and add --force", res.Unique)
+	}
+	precious := append(cfg.Files(), cfg.Paths().MetaDir, n.ConfigFile)
+	// Protect the SQL index too. It may contain blocks that all nodes have pruned, and payments that have not yet been
+	// delivered to a webhook.
+	index, err := cfg.SQLiteFile()
+	if err != nil {
+		return res, fmt.Errorf("kept the data directory, because it may contain the index: %w", err)
+	}
+	if _, err := os.Stat(index); err == nil {
+		precious = append(precious, index)
+	}
+	res.OldDir, err = emptyDir(res.DataDir, opts.Delete, precious...)
+	return res, err
+}
+
+// localHistory is the history in the data directory of a stopped node.
+type localHistory struct {
+	id         string
+	stored     api.StoredHistory
+	height     block.Height // 0 if the directory contains no blocks
+	unreadable bool         // stored contains only the retention period, and height is unknown
+}
+
+// readLocalHistory reads a stopped node's history from its data directory, and its retention period from cfg. The
+// members may have an outdated report from this node, or none at all.
+func readLocalHistory(cfg *config.Config) localHistory {
+	own := localHistory{id: cfg.ID}
+	r, err := blockstore.OpenReader(nil, cfg.Paths().DataDir)
+	if err == nil {
+		defer r.Close() //nolint:errcheck // only read from
+		own.height = r.Committed().Height
+		own.stored = health.NewStoredHistory(r.Inventory())
+		own.stored.OldestEvents, err = r.OldestEvents()
+	}
+	own.unreadable = err != nil && !blockstore.LacksDatabase(cfg.Paths().DataDir)
+	own.stored.RetentionMs = cfg.Retention.Period.Std().Milliseconds()
+	return own
+}
+
+// unique describes the part of the history that no other member of c stores, or returns "" if there is none.
+func (h localHistory) unique(c *api.Cluster) string {
+	stored, height := h.stored, h.height
+	if h.unreadable {
+		stored, height = health.UnknownHistory(), c.Height
+		if m, found := MemberOf(c, h.id); found && m.HeardMs >= 0 {
+			stored = m.StoredHistory
+		}
+		stored.RetentionMs = h.stored.RetentionMs
+	}
+	return health.UniqueHistory(c, h.id, stored, height)
+}
+
+// uniqueOnReplica describes the history of a stopped replica that its processors are not known to store.
+func (n *Node) uniqueOnReplica(ctx context.Context, own localHistory) string {
+	if own.height == 0 && !own.unreadable {
+		return ""
+	}
+	c, err := n.upstreamStatus(ctx)
+	if err != nil {
+		return fmt.Sprintf("its blocks (cannot query the processors: %s)", admin.OneLine(err))
+	}
+	return own.unique(c)
+}
+
+// upstreamStatus returns the view of the cluster from the first of a replica's processors that responds.
+func (n *Node) upstreamStatus(ctx context.Context) (*api.Cluster, error) {
+	files, err := n.Binary.Open(n.ConfigFile)
+	if err != nil {
+		return nil, err
+	}
+	c, err := client.New(files.Config.Upstream, client.Options{Token: files.Token})
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	for answer := range askInTurn(ctx, c, n.Timeout) {
+		if err = answer.err; err == nil {
+			return &answer.report.Cluster, nil
+		}
+	}
+	return nil, err
+}
+
+// lockStopped locks the data directory of a stopped node, so that the node cannot start while we work on it.
+func lockStopped(ctx context.Context, dir string) (lock io.Closer, err error) {
+	if err = admin.CheckStopped(ctx, dir); err == nil {
+		lock, err = blockstore.Lock(dir)
+	}
+	switch {
+	case errors.Is(err, blockstore.ErrInUse):
+		return nil, fmt.Errorf("%s: %w: stop the node first", dir, blockstore.ErrInUse)
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w", dir, err)
+	}
+	return lock, nil
+}
+
+// checkDataUnneeded returns an error with advice unless the cluster can do without a processor's data. If the processor
+// is only invited, checkDataUnneeded returns a description of the history that the members lack.
+func (n *Node) checkDataUnneeded(ctx context.Context, own localHistory) (unique string, err error) {
+	_, err = n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error {
+		unique, err = own.mayReinit(c)
+		return err
+	})
+	switch {
+	case errors.Is(err, errLastCopy):
+		return "", fmt.Errorf("kept the data directory, because %w of %s: run the node until another member has "+
+			"fetched them, or use --force if they may be lost", err, unique)
+	case errors.Is(err, errPaused):
+		return "", fmt.Errorf("kept the data directory: %w", err)
+	case err != nil:
+		return "", fmt.Errorf("kept the data directory, because the cluster may need it: %w; if the majority is "+
+			"lost, use `%s recover`; use --force only if the data is worthless", err, n.Binary.Name)
+	}
+	return unique, nil
+}
+
+// mayReinit performs the checks of checkDataUnneeded on one view of the cluster.
+func (h localHistory) mayReinit(c *api.Cluster) (unique string, err error) {
+	if err := mayBeginAgain(c, h.id); err != nil {
+		return "", err
+	}
+	if unique = h.unique(c); unique != "" && !slices.Contains(c.Invited, h.id) {
+		return unique, errLastCopy
+	}
+	return unique, nil
+}
+
+// errLastCopy is returned when a member's data directory contains history that the other members lack.
+var errLastCopy = errors.New("it may contain the last copy")
+
+// errPaused is returned when a member could not rejoin with an empty data directory because membership changes are
+// paused.
+var errPaused = errors.New("no node can join during the pause")
+
+// mayBeginAgain returns nil if the cluster can do without the vote of member id, and the member would be able to
+// rejoin with an empty data directory.
+func mayBeginAgain(c *api.Cluster, id string) error {
+	if c.Leader != "" && slices.Contains(c.Invited, id) {
+		// A recovery invited this node. Its data belongs to the old cluster, so the new one does not rely on it.
+		return nil
+	}
+	if err := health.MayLoseData(c, id); err != nil {
+		return err
+	}
+	switch {
+	case c.Leader == "":
+		return errors.New("the cluster has no leader")
+	case c.PausedUntil > 0:
+		return fmt.Errorf("%w, until %s: resume first", errPaused, health.Date(c.PausedUntil))
+	}
+	return nil
+}
+
+// emptyDir moves dir aside and creates an empty directory in its place, and returns the new path of the old directory.
+// If remove is true, it deletes the contents instead and returns "". It refuses to do either if dir contains any of
+// the paths in precious.
+func emptyDir(dir string, remove bool, precious ...string) (kept string, err error) {
+	info, err := os.Stat(dir)
+	if err != nil {
+		return "", err
+	}
+	for _, path := range precious {
+		if path == "" {
+			continue
+		}
+		resolved, _ := filepath.EvalSymlinks(path) // "" for a path that does not exist
+		for at, _ := filepath.Abs(cmp.Or(resolved, path)); at != filepath.Dir(at); at = filepath.Dir(at) {
+			if other, err := os.Stat(at); err == nil && os.SameFile(info, other) {
+				return "", fmt.Errorf("the data directory %s also contains %s: move it elsewhere first", dir, path)
+			}
+		}
+	}
+	if remove {
+		entries, err := os.ReadDir(dir)
+		for _, e := range entries {
+			if e.Name() != "lost+found" {
+				err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+			}
+		}
+		return "", err
+	}
+	kept = dir + ".old-" + time.Now().UTC().Format("20060102-150405")
+	for n, first := 2, kept; ; n++ {
+		if _, err := os.Lstat(kept); err != nil {
+			break
+		}
+		kept = fmt.Sprint(first, "-", n)
+	}
+	if err := os.Rename(dir, kept); err != nil {
+		return "", fmt.Errorf("%w; if it is a mount point, copy its contents elsewhere and use --delete", err)
+	}
+	if err := os.Mkdir(dir, info.Mode().Perm()); err != nil && !errors.Is(err, fs.ErrExist) {
+		return kept, err
+	}
+	// Without the sync, a power failure could bring the old directory back after the node has rejoined without it.
+	return kept, errors.Join(config.KeepOwner(dir, info), blockstore.SyncDir(blockstore.Disk(), filepath.Dir(dir)))
+}

@@ -1,0 +1,121 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/health"
+)
+
+// Replacement is the result of [Node.Replace].
+type Replacement struct {
+	config.JoinResult
+	// Stalls is true if the cluster has no majority without this member. The chain then stalls until the member
+	// restarts with its new files and its old data directory. Until then the key change is not committed, and a new
+	// leader may undo it.
+	Stalls bool `json:"stalls,omitempty"`
+}
+
+// Replace gives a member a new node key. It checks that the cluster works without the member, writes the member's new
+// files to next.Out, and revokes the old key. The member must not be n itself.
+//
+// If next.Host is set, the files are for a new machine. force then allows the replacement even if the old machine is
+// healthy, membership changes are paused, or old blocks may be lost. If next.Host is empty, the member keeps its
+// machine and its data directory, and therefore its vote. force then also allows replacing the key of a member that
+// the majority depends on.
+func (n *Node) Replace(ctx context.Context, next config.NewNode, force bool) (*Replacement, error) {
+	var own api.Status
+	if err := n.Call(ctx, http.MethodGet, "/status", nil, &own); err != nil {
+		return nil, err
+	}
+	if own.ID == next.ID {
+		return nil, fmt.Errorf("%s is the local node: run the command on another member", next.ID)
+	}
+	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error { return mayReplace(c, next, force) })
+	if err == nil {
+		err = n.transferFrom(ctx, c, next.ID)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s was not replaced: %w", next.ID, err)
+	}
+	written, err := n.writeFiles(config.JoinOptions{Nodes: []config.NewNode{next}, Replace: true})
+	if err != nil {
+		return nil, fmt.Errorf("%s was not replaced: %w", next.ID, err)
+	}
+	m, _ := MemberOf(c, next.ID) // an invited node yields the zero member, which is not a voter
+	res := &Replacement{JoinResult: written[0], Stalls: m.Voter && health.MayLoseData(c, next.ID) != nil}
+	if res.Stalls {
+		return res, n.admitNeededVoter(ctx, res.JoinResult)
+	}
+	if err := n.admit(ctx, res.JoinResult, api.MemberReplace, true); err != nil {
+		return nil, discard(written, err)
+	}
+	return res, nil
+}
+
+// mayReplace returns nil if it is safe to revoke the key of member next.ID. Without force, it refuses to move a
+// healthy member to a new machine, because the operator has probably mistyped the ID.
+func mayReplace(c *api.Cluster, next config.NewNode, force bool) error {
+	m, known := MemberOf(c, next.ID)
+	needed := health.MayLoseData(c, next.ID)
+	if known && force && needed == nil {
+		return nil
+	}
+	// A vote is tied to the data directory, not to the key, so a member that keeps its machine votes again after it
+	// restarts.
+	keepsVote := next.Host == "" && m.Alive && !m.Empty && c.Leader != ""
+	if keepsVote {
+		if needed == nil || force {
+			return nil
+		}
+		return fmt.Errorf("%w; use --force if the chain may stall until %s runs with its new files", needed, m.ID)
+	}
+	// Every member reports missing history, so it says nothing about this machine.
+	faulty := slices.ContainsFunc(m.Problems, func(p api.Problem) bool { return p.Reason != api.ReasonHistoryMissing })
+	healthy := m.Alive && health.Fresh(m) && m.Ready && !m.Stopping && !faulty
+	if healthy && next.Host != "" && !force {
+		return fmt.Errorf("%s is running and healthy: check --id; stop that node first, or use --force to lock it "+
+			"out immediately. For a new key on the same machine, leave out --host", health.Name(m.ID, m.Addr))
+	}
+	if err := mayBeginAgain(c, next.ID); err != nil || next.Host == "" {
+		return err // a member that keeps its machine also keeps its blocks
+	}
+	if err := health.MayLoseBlocks(c, next.ID); err != nil {
+		return fmt.Errorf("%w, or use --force if they may be lost", err)
+	}
+	return nil
+}
+
+// admitNeededVoter replaces the key of a voter that the majority depends on. The leader applies the new configuration
+// immediately, but cannot commit it until that voter is running with its new key. The request therefore usually
+// returns an error even though it has taken effect. We must keep the new files in that case, because without them the
+// cluster would have lost its majority.
+func (n *Node) admitNeededVoter(ctx context.Context, x config.JoinResult) error {
+	err := n.admit(ctx, x, api.MemberAdd, true) // the leader refuses MemberReplace for such a voter
+	if err == nil {
+		return nil
+	}
+	if admin.Rejected(err) {
+		return discard([]config.JoinResult{x}, err)
+	}
+	var own api.Status
+	_ = n.Call(ctx, http.MethodGet, "/status", nil, &own) // if this fails too, the outcome stays unknown
+	if slices.ContainsFunc(own.Members, func(m api.Member) bool { return m.PublicKey == x.PublicKey }) {
+		return nil
+	}
+	return fmt.Errorf("%w; if `%s member list` shows the key %s on any member, start %s with the new files, and "+
+		"otherwise repeat the command with another --out", err, n.Binary.Program, x.PublicKey, x.ID)
+}
+
+// transferFrom transfers leadership to another voter if member id is the leader.
+func (n *Node) transferFrom(ctx context.Context, c *api.Cluster, id string) error {
+	if c.Leader != id {
+		return nil
+	}
+	return n.Call(ctx, http.MethodPost, "/leader/transfer", api.TransferRequest{}, new(api.Leader))
+}

@@ -1,0 +1,168 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"net/http"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
+)
+
+// promotionTime is how long AwaitStatus waits for a caught-up learner to be promoted. The wait is limited because
+// learners are not promoted while membership changes are paused.
+const promotionTime = 10 * time.Second
+
+// askNextAfter is how long askInTurn waits for a node's response before it also queries the next node.
+const askNextAfter = 250 * time.Millisecond
+
+// Report is the state of the cluster as one node sees it. If no node responded, only Verdict is meaningful.
+type Report struct {
+	*api.Status
+	Verdict api.Verdict         `json:"verdict"`
+	Nodes   []api.ClusterMember `json:"nodes"`
+	// Cluster is the node's complete view, from which Verdict and Nodes are copied.
+	Cluster api.Cluster `json:"-"`
+}
+
+// AwaitStatus polls the nodes of c until the verdict is OK and all learners have been promoted, or until limit has
+// passed. It always polls at least once, and returns the last report. timeout applies to each node's response.
+func AwaitStatus(ctx context.Context, c *client.Client, timeout, limit time.Duration) Report {
+	end := time.Now().Add(limit)
+	promoted := time.Now().Add(promotionTime)
+	for {
+		r := readStatus(ctx, c, timeout)
+		learners := limit > 0 && r.judgeLearners()
+		if r.Verdict.Level != api.LevelOK {
+			promoted = time.Now().Add(promotionTime)
+		}
+		waits := r.Verdict.Level != api.LevelOK || learners && time.Now().Before(promoted)
+		if !waits || !time.Now().Before(end) || !wait.Sleep(ctx, PollInterval) {
+			return r
+		}
+	}
+}
+
+// judgeLearners downgrades an OK verdict to a warning if a learner has not caught up, and reports whether there are
+// any learners. It ignores members that gave up their vote with `member leave`.
+func (r *Report) judgeLearners() (found bool) {
+	for _, m := range r.Nodes {
+		if m.Voter || m.Held {
+			continue
+		}
+		found = true
+		if r.Verdict.Level == api.LevelOK && (!health.Fresh(m) || m.Empty || m.Syncing || !m.Ready) {
+			r.Verdict.Level = api.LevelWarning
+			r.Verdict.Text = fmt.Sprintf("WARNING: %v. The learner %s has not caught up",
+				health.CountVoters(&r.Cluster), health.Name(m.ID, m.Addr))
+		}
+	}
+	return found
+}
+
+// nodeAnswer is the outcome of querying one node: a report or an error.
+type nodeAnswer struct {
+	url    string
+	report Report
+	err    error
+}
+
+// askInTurn queries each node of c once, and yields the responses as they arrive. The requests are staggered: an
+// unresponsive node delays the next request by only askNextAfter, but still has until timeout to respond.
+func askInTurn(ctx context.Context, c *client.Client, timeout time.Duration) iter.Seq[nodeAnswer] {
+	return func(yield func(nodeAnswer) bool) {
+		var requests sync.WaitGroup
+		defer requests.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		unasked := c.URLs()
+		answers := make(chan nodeAnswer, len(unasked))
+		for missing := len(unasked); missing > 0; {
+			var next <-chan time.Time // stays nil, and never fires, once all nodes have been queried
+			if len(unasked) > 0 {
+				url := unasked[0]
+				unasked = unasked[1:]
+				requests.Go(func() { answers <- askNode(ctx, c, url, timeout) })
+				next = time.After(askNextAfter)
+			}
+			select {
+			case <-next:
+			case answer := <-answers:
+				missing--
+				if !yield(answer) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func askNode(ctx context.Context, c *client.Client, url string, timeout time.Duration) nodeAnswer {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	status, err := c.StatusOf(ctx, url)
+	if err != nil {
+		return nodeAnswer{url: url, err: err}
+	}
+	view, err := c.ClusterOf(ctx, url)
+	return nodeAnswer{url, Report{Status: &status, Verdict: view.Verdict, Nodes: view.Members, Cluster: view}, err}
+}
+
+// readStatus returns the report of the first node that knows a leader or, failing that, of the first node that
+// responds. It does not wait for an election, because `status` must return quickly even when the cluster is down.
+func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Report {
+	var leaderless []nodeAnswer
+	var refusing []Report
+	var errs []error
+	for answer := range askInTurn(ctx, c, timeout) {
+		err := answer.err
+		switch refusal, refused := errors.AsType[*api.Error](err); {
+		case err == nil && answer.report.Cluster.Leader != "":
+			return answer.report
+		case err == nil:
+			leaderless = append(leaderless, answer)
+		case refused && refusal.Status == http.StatusServiceUnavailable:
+			refusing = append(refusing, criticalStatus("HALTED: "+refusal.Message,
+				"`baton recover show` has the details."))
+		case client.RefusesToken(err):
+			refusing = append(refusing, criticalStatus("REFUSED: "+admin.OneLine(err),
+				"Pass a token with the monitor scope in --token, or use --config on the node's machine."))
+		case errors.Is(err, os.ErrPermission):
+			refusing = append(refusing, criticalStatus("REFUSED: "+admin.OneLine(err),
+				"Run the command as root or as the user of the node, or use --api."))
+		default:
+			errs = append(errs, err)
+		}
+	}
+	if len(leaderless) > 0 && len(errs) > 0 {
+		// Ask again: an election may have finished while we waited for an unresponsive node, especially if that node
+		// was the leader.
+		if fresh := askNode(ctx, c, leaderless[0].url, timeout); fresh.err == nil {
+			return fresh.report
+		}
+	}
+	if len(leaderless) > 0 {
+		return leaderless[0].report
+	}
+	if len(refusing) > 0 {
+		return refusing[0]
+	}
+	return criticalStatus("NO ANSWER: "+admin.OneLine(cmp.Or(errors.Join(errs...), ctx.Err(), os.ErrInvalid)),
+		"Check that the node is running; if it has exited, its log says why. If its data volume is missing or was "+
+			"mounted late, mount it and restart the node. Or query another node with --api.")
+}
+
+func criticalStatus(text, next string) Report {
+	return Report{
+		Verdict: api.Verdict{Level: api.LevelCritical, Text: text, Next: next}, Nodes: []api.ClusterMember{},
+	}
+}

@@ -1,0 +1,52 @@
+// Package consensus is the core of a processor. It contains the owner loop, a single goroutine that runs both leader
+// election and block replication, and the only code that signs blocks.
+//
+//	raftify/core   elects the leader   \                     / blockstore   one queue of writes, one fsync
+//	                                    +--- Loop (loop.go) -+- Peers        messages to the other members
+//	replication    commits blocks      /          |          \ Executor     builds and executes blocks
+//	                                      signer (signer.go)
+//
+// A processor is a node that executes blocks, and signs them while it is the leader. A block is committed once a
+// majority has acknowledged it in the leader's term, and final once it has also been signed. Clients see only final
+// blocks.
+//
+// # Guarantees
+//
+// No two different blocks are ever signed at the same height, and no committed block is ever lost. The election
+// ensures that each term has at most one leader. Replication commits at most one block per height, and ensures that
+// every later leader has that block. The signer signs only committed blocks.
+//
+// Comments state the reason for a rule, followed by its number. Rules R and T and invariants I are defined in
+// raftify/PROTOCOL.md, rules K in keyring/PROTOCOL.md, rules U and A in node/chain/PROTOCOL.md, and rules F in
+// node/internal/recovery/PROTOCOL.md.
+//
+// The package imports only raftify, blockstore and its own subpackages, which TestCoreStandsAlone enforces.
+// TestOneSigner checks that no other code signs blocks. The rest of the node is hidden behind the [Executor], [Peers]
+// and [Observer] interfaces.
+//
+// # Safety-critical code outside this package
+//
+// A bug in any of the following can also break the guarantees. Paths are relative to the node directory.
+// docs/SAFETY.md has the complete list, which includes the backup and key commands.
+//
+//   - admin/recovery and admin/archive/import.go write to the chain while no election is running, so no majority
+//     checks their writes (rules F).
+//   - bootstrap.go decides when a chain may be bootstrapped. A second bootstrap would sign the same heights again
+//     (R26).
+//   - internal/execution passes committed blocks to the signer in order, each with the key for its height (Finalize in
+//     engine.go). At startup it rejects a chain that is missing its latest signed block (restore.go).
+//   - internal/catchup/statesync verifies snapshots. The core treats a snapshot as committed and replaces the chain
+//     with it (R11).
+//   - internal/transport/peer authenticates members, and internal/cluster/admission.go decides which node keys are
+//     accepted. The core trusts every message from a member (K8, K9).
+//   - Tracker.answer in internal/submit/pending.go acknowledges a transaction to the client, and rejection.go rejects
+//     it. Clients rely on both responses being final (T3).
+//
+// # Durable data
+//
+// The loop sends the election's hard state and the blocks through the same write queue, so they reach the disk in the
+// order in which they were produced (R1). A [Marker] outside the data directory detects when that directory is a stale
+// copy (R3).
+//
+// The package is exported for auditors, simulators and commands. It may change in any release.
+package consensus

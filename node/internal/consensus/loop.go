@@ -1,0 +1,319 @@
+package consensus
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/consensus/trace"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+// Loop drives the replication core, and is its only user. It has no goroutine of its own, but runs in raftify's owner
+// loop, the single goroutine that also steps the election core. After each step it performs the actions that the
+// replication core has requested, and posts their results back as later steps.
+//
+// Running both cores on one goroutine means that the term and role cannot change between a check and the action that
+// depends on it. With two goroutines, a node could vote in a new term while acknowledging a block to the old leader,
+// and the new leader would miss a committed block (R1).
+//
+// A pointer to a zero Loop may be handed to components that call it later. [Loop.Open] and [Loop.NewElection]
+// initialize it.
+//
+// afterStep and the methods that it calls run in the owner loop. They must never block on I/O or on another goroutine,
+// because that would also stall the election.
+type Loop struct {
+	cfg      Config
+	trace    *trace.Writer // nil disables tracing
+	election *driver.Node
+
+	snapshotPending atomic.Bool // see SetSnapshotPending
+
+	// Only the owner loop uses these fields.
+	chain       *replication.Chain
+	view        *replication.View // the most recently published view
+	fetchPaused bool              // block fetching is paused during a snapshot transfer
+}
+
+// afterStep performs the actions that the replication core has requested. raftify calls it after each input, once it
+// has queued any hard state that the input produced. The writes of both cores therefore reach the disk in step order:
+// a vote never becomes durable before an earlier block, and a block never becomes durable before its term (R1).
+func (l *Loop) afterStep(now core.Instant, c *core.Core) {
+	// The operator's maintenance pause is stored in the register, which is opaque to the election core. Decode it here
+	// and pass it in.
+	c.SetPaused(PausedUntil(c.Status().Cfg) > now.Real/int64(time.Millisecond))
+	l.pauseFetching(now, c)
+	if l.view.Role != core.RoleLeader && l.cfg.Peers.MessageArriving(l.view.Leader) {
+		l.chain.ProposalArriving(now)
+	}
+	for l.chain.HasReady() {
+		r := l.chain.Ready()
+		l.traceChain(c, &r)
+		for _, w := range r.Writes {
+			l.write(w)
+		}
+		// Publish the view first, because the event handlers read it.
+		l.publish(c)
+		// Handle events before sending messages, so that a newly committed block is signed in time for the commit
+		// message to carry the signature.
+		for _, e := range r.Events {
+			l.event(e)
+		}
+		l.send(c, r.Messages)
+		for _, x := range r.Execs {
+			l.cfg.Executor.Execute(x.Block)
+		}
+		for _, f := range r.Fetches {
+			l.fetch(f)
+		}
+	}
+	l.publish(c)
+	l.traceStep(now, c)
+}
+
+// write queues one atomic change to the chain in the store. Once the change is durable, a later step notifies the
+// core, which only then acknowledges it.
+func (l *Loop) write(w replication.Write) {
+	b := blockstore.Batch{Append: w.Append, Cut: w.Cut, NoSync: w.NoSync}
+	// Store each block's execution result in the same batch as the block. A restart then never has to re-execute a
+	// block, and so cannot fail because the application produces a different result (A1).
+	for _, appended := range w.Append {
+		b.Results = append(b.Results, l.cfg.Executor.Result(appended.Hash()))
+	}
+	var snapshot Snapshot
+	if w.Install != nil {
+		snapshot = w.Snapshot.(Snapshot)
+		b.Install = snapshot.Begin()
+	}
+	if w.Synced != nil {
+		t := uint64(*w.Synced)
+		b.Synced = &t
+	}
+	if w.Nacked != nil {
+		t := uint64(*w.Nacked)
+		b.Nacked = &t
+	}
+	// A snapshot install already includes its commit record.
+	if r := w.Commit; r != nil && snapshot == nil {
+		b.Commit = &blockstore.Commit{Height: r.Ref.Height, Hash: r.Ref.Hash, CTerm: uint64(r.CTerm), From: r.From}
+	}
+	seq := w.Seq
+	l.cfg.Store.Enqueue(b, func(err error) {
+		if err != nil {
+			// After a failed fsync the contents of the disk are unknown, so the write is neither reported as durable
+			// nor retried. The store stops the node (R24).
+			return
+		}
+		if snapshot != nil {
+			snapshot.Written()
+		}
+		l.election.Post(func(now core.Instant, c *core.Core) {
+			l.trace.Durable(seq)
+			l.chain.Durable(now, seq)
+			c.Process(now)
+		})
+	})
+	if snapshot != nil {
+		snapshot.Queued()
+	}
+}
+
+// send sends the core's messages to other members, attaching the block signatures that the core asked for. Messages
+// from a term that has since ended are dropped (see [replication.Chain.Address]).
+func (l *Loop) send(c *core.Core, ms []replication.Message) {
+	k := 0
+	for i := range ms {
+		if l.chain.Address(c.Header(ms[i].To), &ms[i]) {
+			ms[i].Signatures = l.cfg.Signatures.Recent(ms[i].Ref.Height, ms[i].Unsigned)
+			l.trace.Message(&ms[i])
+			ms[k] = ms[i]
+			k++
+		}
+	}
+	// Flush the trace first, so that each message is recorded before another node can react to it.
+	l.trace.Flush()
+	for i := range ms[:k] {
+		if err := l.cfg.Peers.SendChain(&ms[i]); err != nil {
+			l.cfg.Observer.Dropped()
+		}
+	}
+}
+
+// fetch requests blocks from a member on a separate goroutine. It always reports a response or an error back to the
+// core, because the core does not start another fetch until then.
+func (l *Loop) fetch(q replication.Fetch) {
+	l.cfg.Tasks.Go(func(ctx context.Context) {
+		q.Within = max(time.Second, q.Within)
+		blocks, err := l.cfg.Peers.Fetch(ctx, string(q.Peer), q)
+		if err != nil {
+			l.cfg.Logger.Debug().Err(err).Str("peer", string(q.Peer)).Uint64("from", uint64(q.From)).
+				Msg("failed to fetch blocks")
+		}
+		for _, b := range blocks {
+			l.cfg.Signatures.Receive(b.Block.Header.Height, b.Signature)
+		}
+		l.election.Post(func(now core.Instant, c *core.Core) {
+			l.chain.Fetched(now, q.ID, blocks, err)
+			c.Process(now)
+		})
+	})
+}
+
+// publish passes the current view (term, role, leader and tip) to the observer if it has changed. The rest of the node
+// reads this view and never accesses the cores directly.
+func (l *Loop) publish(c *core.Core) {
+	s := c.Status()
+	l.cfg.Observer.Configuration(s.Cfg)
+	old := l.view
+	v := replication.View{
+		Term: s.Term, Role: s.Role, Leader: string(s.Leader), Leading: l.chain.Leading(),
+		TakeoverAcked: l.chain.TakeoverAcked(), Tip: l.chain.Tip(),
+		LeaderHeight: l.chain.LeaderHeight(), Members: len(s.Cfg.Members), MayActivate: l.chain.MayActivate(c),
+	}
+	if v == *old {
+		return
+	}
+	l.view = new(v)
+	l.cfg.Observer.ViewChanged(old, l.view)
+	if v.Role == core.RoleLeader && (old.Role != v.Role || v.Term != old.Term) {
+		// This node has just won an election, and may now sign a block that the previous leader left unsigned.
+		l.cfg.Signatures.Wake()
+	}
+}
+
+// event handles an event from the replication core.
+func (l *Loop) event(e replication.Event) {
+	l.cfg.Observer.Event(e)
+	switch e.Kind {
+	case replication.EventCommitted:
+		l.cfg.Executor.Finalize(e.Ref.Height, e.CTerm, l.chain)
+	case replication.EventTip:
+		// A later change in the same step may have made the event obsolete, so check the tip again.
+		if l.chain.CanPropose() && l.chain.Tip() == e.Ref {
+			l.cfg.Executor.BuildOn(e.Ref, l.view.Term)
+		}
+	case replication.EventAppended:
+		// The block came from another leader, so any block that this node is still building can never be proposed.
+		if !l.chain.Leading() {
+			l.cfg.Executor.StopBuilding()
+		}
+	default:
+	}
+}
+
+// The remaining methods are called from other goroutines. Each posts a function that runs as a single step of the
+// owner loop, so that the conditions it checks still hold when the core acts (R1). The methods that return only a bool
+// do not wait for that step. They return false if the step will never run because the node is stopping.
+
+// Begin passes the stored election state to the replication core. It must be called once, before raftify starts.
+func (l *Loop) Begin() {
+	l.election.Post(func(now core.Instant, c *core.Core) {
+		l.chain.Observe(now, c.Status())
+		c.Process(now)
+	})
+}
+
+// Propose proposes a block that this node has built as the leader. proposed is called in the same step with the result
+// of [replication.Chain.Propose].
+func (l *Loop) Propose(b *block.Block, proposed func(error)) bool {
+	return l.election.Post(func(now core.Instant, c *core.Core) {
+		err := l.chain.Propose(now, b)
+		c.Process(now)
+		proposed(err)
+	})
+}
+
+// Result is the result of executing a block.
+type Result uint8
+
+const (
+	// ResultNone means that the block was not executed, because its result is no longer needed, its parent's state is
+	// missing, or this binary lacks the required code version. The block may be valid, so the node does not reject it
+	// (U2).
+	ResultNone Result = iota
+	// ResultReproduced means that executing the block produced the state root in its header.
+	ResultReproduced
+	// ResultMismatch means that executing the block produced a different state root, or that the block is invalid.
+	ResultMismatch
+)
+
+// Executed reports that a block has finished executing. result is a function so that it can be evaluated inside the
+// owner loop: a snapshot installed before that step would make an earlier result obsolete.
+func (l *Loop) Executed(b block.Hash, result func() Result) bool {
+	return l.election.Post(func(now core.Instant, c *core.Core) {
+		switch r := result(); r {
+		case ResultNone:
+			l.chain.NotExecuted(now, b)
+		case ResultReproduced, ResultMismatch:
+			l.chain.Executed(now, b, r == ResultReproduced)
+		}
+		c.Process(now)
+	})
+}
+
+// WithChain schedules use to be called with the replication core in a step of the owner loop.
+func (l *Loop) WithChain(use func(OwnChain)) bool {
+	return l.election.Post(func(core.Instant, *core.Core) { use(l.chain) })
+}
+
+// Receive passes a message from another member to the core. A small proposed block is executed immediately on the
+// caller's goroutine, because on an idle node switching goroutines costs more than the execution. This is only an
+// optimization: the core still decides whether to append the block.
+func (l *Loop) Receive(m replication.Message) {
+	if n := block.Height(len(m.Signatures)); n > 0 {
+		l.cfg.Signatures.Receive(m.Ref.Height+1-n, m.Signatures...)
+	}
+	reproduced := m.Type == replication.MsgProp && l.cfg.Executor.TryExecuteInline(m.Block)
+	l.election.Post(func(now core.Instant, c *core.Core) {
+		if reproduced && l.cfg.Executor.HasState(m.Ref.Hash) { // a snapshot may have been installed since
+			l.chain.Executed(now, m.Ref.Hash, true)
+		}
+		replication.Deliver(now, c, l.chain, m)
+	})
+}
+
+// PeerUp tells the core that a member has connected, so that the core can resend anything the member may have missed.
+func (l *Loop) PeerUp(id string) {
+	l.election.Post(func(now core.Instant, c *core.Core) {
+		l.chain.PeerUp(now, core.NodeID(id))
+		c.Process(now)
+	})
+}
+
+// Acknowledged returns the result of [replication.Chain.Acknowledged]. It returns false if ctx is canceled first or
+// the node is stopping.
+func (l *Loop) Acknowledged(ctx context.Context) (map[core.NodeID]block.Height, bool) {
+	result := make(chan map[core.NodeID]block.Height, 1)
+	if !l.election.Post(func(core.Instant, *core.Core) { result <- l.chain.Acknowledged() }) {
+		return nil, false
+	}
+	select {
+	case heights := <-result:
+		return heights, true
+	case <-ctx.Done():
+		return nil, false
+	}
+}
+
+// ReadIndex returns the height that a linearizable read must include, like Raft's ReadIndex. The leader first records
+// that height (see [replication.Chain.ReadHeight]), and then waits for a majority to respond to a heartbeat sent
+// afterwards. The responses prove that no newer leader had been elected, so no later block could have been committed
+// (R20).
+func (l *Loop) ReadIndex(ctx context.Context) (block.Height, error) {
+	var h block.Height
+	ok := false
+	err := l.election.ReadRound(ctx, func(core.Instant, *core.Core) { h, ok = l.chain.ReadHeight() })
+	if err != nil {
+		return 0, fmt.Errorf("read index: %w", err)
+	}
+	if !ok {
+		return 0, errors.New("read index: this node is not the leader")
+	}
+	return h, nil
+}

@@ -1,0 +1,247 @@
+package replication
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/pkg/boundedmsgpack"
+)
+
+// ErrMalformed is returned by DecodeMessage and DecodeCertified for bytes that the encoders do not produce.
+var ErrMalformed = boundedmsgpack.ErrMalformed
+
+const (
+	codecVersion = 1
+	prunedAnswer = 2  // in place of the version: the answer holds the lowest height with blocks
+	messageLen   = 17 // number of fields of a message
+	maxIDBytes   = 64
+	headBytes    = 384 // upper bound of a message without its block and its signatures
+)
+
+// EncodeMessage encodes a message as a msgpack array of fixed length. A block is encoded as in package block.
+func EncodeMessage(m *Message) ([]byte, error) {
+	size := 0
+	if m.Block != nil {
+		size = m.Block.Size()
+	}
+	buf := bytes.NewBuffer(make([]byte, 0, headBytes+size+len(m.Signatures)*block.SignatureBytes))
+	e := msgpack.NewEncoder(buf)
+	e.UseCompactInts(true)
+	err := errors.Join(
+		e.EncodeArrayLen(messageLen), e.EncodeUint(codecVersion), e.EncodeUint(uint64(m.Type)),
+		e.EncodeBytes(m.ClusterID[:]), e.EncodeBytes([]byte(m.From)), e.EncodeBytes([]byte(m.To)),
+		e.EncodeBytes(m.Inc[:]),
+		e.EncodeUint(m.Boot), e.EncodeUint(m.Session), e.EncodeUint(uint64(m.Term)),
+		encodeRef(e, m.Ref), e.EncodeUint(uint64(m.CTerm)), e.EncodeBool(m.Resend), e.EncodeBool(m.NoCode),
+		encodeRef(e, m.Commit), e.EncodeBytes(JoinSignatures(m.Signatures)),
+	)
+	if m.Block == nil {
+		err = errors.Join(err, e.EncodeNil())
+	} else {
+		err = errors.Join(err, e.EncodeBytesLen(size))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("encode %v: %w", m.Type, err)
+	}
+	if m.Block != nil {
+		return m.Block.Append(buf.Bytes()), nil
+	}
+	return buf.Bytes(), nil
+}
+
+func encodeRef(e *msgpack.Encoder, r Ref) error { return e.EncodeBytes(appendRef(nil, r)) }
+
+// JoinSignatures returns the bytes of a list of signatures.
+func JoinSignatures(list []block.Signature) []byte {
+	b := make([]byte, 0, len(list)*block.SignatureBytes)
+	for i := range list {
+		b = append(b, list[i][:]...)
+	}
+	return b
+}
+
+// ReadSignatures reads a value with the output of JoinSignatures, for at most MaxSignatures.
+func ReadSignatures(d *boundedmsgpack.Reader) (list []block.Signature) {
+	b := d.View(MaxSignatures * block.SignatureBytes)
+	if len(b)%block.SignatureBytes != 0 {
+		d.Fail("signatures of %d bytes", len(b))
+		return nil
+	}
+	for one := range slices.Chunk(b, block.SignatureBytes) {
+		list = append(list, block.Signature(one))
+	}
+	return list
+}
+
+// decoder reads the parts that several messages have.
+type decoder struct{ *boundedmsgpack.Reader }
+
+func newDecoder(b []byte) decoder { return decoder{boundedmsgpack.New(b)} }
+
+func (d decoder) ref() Ref {
+	var b [40]byte
+	d.Fixed(b[:])
+	return decodeRef(b[:])
+}
+
+func (d decoder) block() *block.Block {
+	b := d.View(d.Len()) // Decode copies
+	if len(b) == 0 {
+		return nil
+	}
+	blk, err := block.Decode(b)
+	if err != nil {
+		d.Fail("block: %v", err)
+	}
+	return blk
+}
+
+// DecodeMessage decodes the output of EncodeMessage. The message shares no memory with b. The caller must check that
+// the sender is the authenticated peer; Chain.Step checks the content.
+func DecodeMessage(b []byte) (Message, error) {
+	d := newDecoder(b)
+	d.Fields(messageLen)
+	if v := d.Uint(); d.Err() == nil && v != codecVersion {
+		d.Fail("version %d", v)
+	}
+	var m Message
+	m.Type = MessageType(min(d.Uint(), 255))
+	if d.Err() == nil && (m.Type == 0 || m.Type >= msgEnd) {
+		d.Fail("type %d", m.Type)
+	}
+	d.Fixed(m.ClusterID[:])
+	m.From = core.NodeID(d.Bytes(maxIDBytes))
+	m.To = core.NodeID(d.Bytes(maxIDBytes))
+	d.Fixed(m.Inc[:])
+	m.Boot = d.Uint()
+	m.Session = d.Uint()
+	m.Term = core.Term(d.Uint())
+	m.Ref = d.ref()
+	m.CTerm = core.Term(d.Uint())
+	m.Resend = d.Bool()
+	m.NoCode = d.Bool()
+	m.Commit = d.ref()
+	m.Signatures = ReadSignatures(d.Reader)
+	// The signatures end at Ref and must not reach below height 1.
+	if n := block.Height(len(m.Signatures)); n > m.Ref.Height {
+		d.Fail("%v of %v with %d signatures", m.Type, m.Ref, n)
+	}
+	m.Block = d.block()
+	if d.Err() == nil && (m.Block != nil) != (m.Type == MsgProp) {
+		d.Fail("%v with a block: %v", m.Type, m.Block != nil)
+	}
+	if d.Err() == nil && m.Block != nil && (m.Ref != Ref{m.Block.Header.Height, m.Block.Hash()}) {
+		d.Fail("block is not %v", m.Ref)
+	}
+	return m, d.End()
+}
+
+// EncodeCertified encodes the answer to a Fetch.
+func EncodeCertified(blocks []Certified) ([]byte, error) {
+	var buf bytes.Buffer
+	e := msgpack.NewEncoder(&buf)
+	err := errors.Join(e.EncodeArrayLen(2), e.EncodeUint(codecVersion), e.EncodeArrayLen(3*len(blocks)))
+	for _, b := range blocks {
+		err = errors.Join(err, e.EncodeUint(uint64(b.CTerm)), e.EncodeBytes(b.Signature[:]),
+			e.EncodeBytes(b.Block.Encode()))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("encode blocks: %w", err)
+	}
+	return buf.Bytes(), nil
+}
+
+// EncodePruned encodes the answer to a Fetch for pruned blocks.
+func EncodePruned(p *PrunedError) ([]byte, error) {
+	var buf bytes.Buffer
+	e := msgpack.NewEncoder(&buf)
+	e.UseCompactInts(true)
+	if err := errors.Join(e.EncodeArrayLen(2), e.EncodeUint(prunedAnswer), e.EncodeUint(uint64(p.Base))); err != nil {
+		return nil, fmt.Errorf("encode answer: %w", err)
+	}
+	return buf.Bytes(), nil
+}
+
+// DecodeCertified decodes the answer to a Fetch. It returns the answer of EncodePruned as a *PrunedError.
+func DecodeCertified(b []byte) ([]Certified, error) {
+	d := newDecoder(b)
+	d.Fields(2)
+	switch v := d.Uint(); {
+	case d.Err() == nil && v == prunedAnswer:
+		p := &PrunedError{Base: block.Height(d.Uint())}
+		if err := d.End(); err != nil {
+			return nil, err
+		}
+		return nil, p
+	case d.Err() == nil && v != codecVersion:
+		d.Fail("version %d", v)
+	}
+	n := d.Array(len(b))
+	if n%3 != 0 {
+		d.Fail("list of %d values", n)
+	}
+	var out []Certified
+	for i := 0; i < n/3 && d.Err() == nil; i++ {
+		c := Certified{CTerm: core.Term(d.Uint())}
+		d.Fixed(c.Signature[:])
+		c.Block = d.block()
+		if c.Block == nil {
+			d.Fail("no block")
+			break
+		}
+		out = append(out, c)
+	}
+	if err := d.End(); err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// Address fills in the sender's part of a message header, which the election core provides for its current term. It
+// returns false if the term has changed since the message was created, and the message must then be dropped. An Ack
+// that left under the new term would count for a leader whose chain this node has not adopted. Under the old term it
+// could promise more than the node's vote has reported (R1).
+func (c *Chain) Address(h core.Header, m *Message) bool {
+	if m.Term != h.Term {
+		return false
+	}
+	h.Term = m.Term
+	m.Header = h
+	return true
+}
+
+// Deliver passes a message of another node to the chain. The election core checks the message first, in the same step,
+// so that the term cannot change between the check and the effect (R1).
+func Deliver(now core.Instant, el *core.Core, ch *Chain, m Message) {
+	if m.Type == MsgCommitted {
+		// A certificate is true whatever the term and the membership of its sender. It only has to be of this cluster
+		// (R11).
+		if own := el.Header(m.From).ClusterID; own == (core.ClusterID{}) || m.ClusterID != own {
+			return
+		}
+		ch.Committed(now, m)
+	} else if admit(now, el, m) {
+		ch.Step(now, m)
+	}
+	el.Process(now)
+}
+
+// admit reports whether the election core accepts a message. The sender must be a member and in the present term; a
+// higher term first makes this node a follower in it (R2, R3).
+func admit(now core.Instant, el *core.Core, m Message) bool {
+	if !el.Admit(now, m.Header, m.FromLeader()) {
+		return false
+	}
+	if m.Type != MsgAck {
+		return true
+	}
+	// The election core remembers the acknowledged position. If the sender ever restarts with less, its data directory
+	// is a stale copy, and its messages no longer count (R3).
+	return el.Acknowledged(m.Header, core.Position{Synced: m.Term, Height: uint64(m.Ref.Height)})
+}

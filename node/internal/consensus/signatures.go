@@ -1,0 +1,337 @@
+package consensus
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
+)
+
+const (
+	// MaxAhead is how far above the final height a received signature may be and still be kept. It limits memory use.
+	MaxAhead = 8192
+	// AskAfter is how long a node waits for a committed block's signature before it requests it from the other
+	// members. The delay doubles after each round of requests. askTimeout limits both the delay and the duration of a
+	// round.
+	AskAfter   = 20 * time.Millisecond
+	askTimeout = 500 * time.Millisecond
+	// unsignedLogAfter is how long a committed block may remain unsigned before a warning is logged, and
+	// unsignedLogEvery is how often the warning is repeated.
+	unsignedLogAfter = 2 * time.Second
+	unsignedLogEvery = 30 * time.Second
+)
+
+var (
+	errNoSignature     = errors.New("no connected member has the signature")
+	errSignaturePruned = errors.New("the members have pruned the signature")
+)
+
+// SignatureList is a member's response to a request for block signatures.
+type SignatureList struct {
+	// List contains consecutive signatures, starting at the requested height. A zero entry means that the signature is
+	// missing. The receiver must verify the others.
+	List []block.Signature
+	// Base is the lowest height that the member still stores. All blocks below it are final.
+	Base block.Height
+}
+
+// Members requests signatures from the other members. It is implemented by *peerapi.Client.
+type Members interface {
+	Connected() []string
+	Signatures(ctx context.Context, id string, from block.Height) (SignatureList, error)
+}
+
+// Signatures obtains the signature of each committed block, which makes the block final. Only the leader signs. The
+// other nodes receive the signature with the commit message or with a fetched block, or else request it from the other
+// members (R12).
+//
+// Signatures do not need to be replicated to a majority. If a leader crashes after a commit, its successor has the
+// same block and signs it. Ed25519 is deterministic, so the two signatures would even be identical.
+//
+// The zero signature means "no signature". Signatures is safe for concurrent use.
+type Signatures struct {
+	cfg     *SignerConfig
+	signer  signer
+	members Members       // nil before Connect
+	changed chan struct{} // wakes Await
+
+	mu    sync.Mutex
+	floor block.Height                      // signatures up to this height are in the final chain
+	ahead map[block.Height]pendingSignature // the signatures above floor
+}
+
+// pendingSignature is the signature of a block that is not in the final chain yet.
+type pendingSignature struct {
+	signature block.Signature
+	checked   bool // this node created or verified it
+}
+
+// NewSignatures returns a Signatures that continues from the tip of cfg.Final.
+func NewSignatures(cfg SignerConfig) *Signatures {
+	return &Signatures{
+		cfg: &cfg, signer: signer{&cfg}, changed: make(chan struct{}, 1),
+		floor: cfg.Final.Tip().Height, ahead: map[block.Height]pendingSignature{},
+	}
+}
+
+// Connect sets the members that are asked for missing signatures. Call it before the node runs.
+func (s *Signatures) Connect(m Members) { s.members = m }
+
+// Receive stores signatures for consecutive heights, starting at first. A signature may arrive before its block, so it
+// is verified only once the block is committed. Receive never overwrites a stored signature, which may already have
+// been verified.
+func (s *Signatures) Receive(first block.Height, list ...block.Signature) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, signature := range list {
+		h := first + block.Height(i)
+		if _, have := s.ahead[h]; !have && !signature.IsZero() && h > s.floor && h-s.floor <= MaxAhead {
+			s.ahead[h] = pendingSignature{signature: signature}
+			wait.Wake(s.changed)
+		}
+	}
+}
+
+// Wake makes a blocked Await check its conditions again. It is called when this node has won an election, and when a
+// snapshot has replaced the block that Await waits for.
+func (s *Signatures) Wake() { wait.Wake(s.changed) }
+
+// keep stores a signature that is already known to be valid.
+func (s *Signatures) keep(h block.Height, signature block.Signature) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if h > s.floor {
+		s.ahead[h] = pendingSignature{signature: signature, checked: true}
+		wait.Wake(s.changed)
+	}
+}
+
+// ForgetUpTo discards the signatures up to height h. Call it after they have been added to the final chain.
+func (s *Signatures) ForgetUpTo(h block.Height) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if h == s.floor+1 {
+		delete(s.ahead, h) // the usual case needs no scan of the map
+	} else {
+		maps.DeleteFunc(s.ahead, func(k block.Height, _ pendingSignature) bool { return k <= h })
+	}
+	s.floor = h
+}
+
+func (s *Signatures) pending(h block.Height) (pendingSignature, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p, ok := s.ahead[h]
+	return p, ok
+}
+
+// inMemory returns the signature for height h if it is available without a disk read, and zero otherwise.
+func (s *Signatures) inMemory(h block.Height) block.Signature {
+	if p, ok := s.pending(h); ok {
+		return p.signature
+	}
+	// A signature is added to the final chain before ForgetUpTo discards it, so looking in this order cannot miss it.
+	return s.cfg.Final.RecentSignature(h)
+}
+
+// Recent returns the signatures to attach to a replication message: at most count consecutive signatures ending at
+// height h, in ascending order. Only the last entry, the signature for h, may be zero. Recent never reads from disk,
+// because the owner loop calls it.
+func (s *Signatures) Recent(h, count block.Height) (list []block.Signature) {
+	for below := h - min(count, replication.MaxSignatures); h > below; h-- {
+		signature := s.inMemory(h)
+		if signature.IsZero() && len(list) > 0 {
+			break
+		}
+		list = append(list, signature)
+	}
+	slices.Reverse(list)
+	return list
+}
+
+// At returns the signature for height h, to be sent to another member, or zero if it is unavailable. It leaves
+// verification to the receiver.
+func (s *Signatures) At(h block.Height) block.Signature {
+	signature := s.inMemory(h)
+	if signature.IsZero() && h <= s.cfg.Final.Tip().Height {
+		// On a read error the member receives zero and requests the signature again, and Answer then reports the
+		// corruption.
+		signature, _ = s.cfg.Store.Signature(h)
+	}
+	return signature
+}
+
+// Answer responds to a member that is missing the signature for height from, and includes the signatures that follow
+// it. If the local copy of that signature is corrupt, Answer starts a repair. A leader also signs the block again,
+// because the signature may have been lost on every node (R12).
+func (s *Signatures) Answer(ctx context.Context, from block.Height) SignatureList {
+	out := SignatureList{Base: s.cfg.Store.Base()}
+	for h := from; len(out.List) < replication.MaxSignatures; h++ {
+		signature := s.At(h)
+		if signature.IsZero() && h > from {
+			break
+		}
+		out.List = append(out.List, signature)
+	}
+	if from == 0 || from > s.cfg.Final.Stored() {
+		return out // no signature is stored at this height, so there is nothing to check
+	}
+	signers := s.cfg.Final.Signers()
+	if hash, err := s.cfg.Store.TrustedHash(from); err == nil && !signers.Verify(from, hash, out.List[0]) {
+		s.cfg.Repairer.Report(blockstore.MissingSignature(from))
+		out.List[0], _ = s.signer.signInLoop(ctx, replication.Ref{Height: from, Hash: hash}, signers)
+	}
+	return out
+}
+
+// SignCommitted signs a block in the same owner loop step that committed it, if this node is the leader, so that the
+// signature is sent in the same message as the commit. It ignores errors, because Await retries and reports them.
+func (s *Signatures) SignCommitted(own OwnChain, ref replication.Ref, signers block.Signers) {
+	if _, signed := s.pending(ref.Height); signed {
+		return
+	}
+	// Blocks are signed in order. If the parent has no signature yet, leave both blocks for Await to sign.
+	_, parentPending := s.pending(ref.Height - 1)
+	if !parentPending && s.cfg.Final.Tip().Height < ref.Height-1 {
+		return
+	}
+	if signature, err := s.signer.sign(own, ref, signers); err == nil {
+		s.keep(ref.Height, signature)
+	}
+}
+
+// verified returns the stored signature of a committed block if it is valid. An invalid signature is discarded, so
+// that Receive can accept a replacement.
+func (s *Signatures) verified(ref replication.Ref, signers block.Signers) (block.Signature, bool) {
+	p, ok := s.pending(ref.Height)
+	if !ok {
+		return block.Signature{}, false
+	}
+	if p.checked || signers.Verify(ref.Height, ref.Hash, p.signature) {
+		return p.signature, true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ahead[ref.Height] == p { // a valid signature may have replaced it meanwhile
+		delete(s.ahead, ref.Height)
+	}
+	return block.Signature{}, false
+}
+
+// Await blocks until it has the signature of ref, the next block to become final. It uses whichever happens first: the
+// signature arrives in a message, this node is the leader and signs the block, or a member responds to a request for
+// the signature.
+//
+// It returns the zero signature if the members have pruned the block. Only final blocks are pruned, so the node may
+// continue without the signature (R12). It returns [context.Canceled] when ctx is done or obsolete returns true.
+//
+// Only the goroutine that finalizes blocks may call Await.
+func (s *Signatures) Await(
+	ctx context.Context, ref replication.Ref, signers block.Signers, obsolete func() bool,
+) (block.Signature, error) {
+	if signature, ok := s.verified(ref, signers); ok {
+		return signature, nil
+	}
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	asking.Go(func() { s.askUntilFound(ctx, ref, signers) })
+	for !obsolete() {
+		signature, err := s.signer.signInLoop(ctx, ref, signers)
+		// These two errors are temporary: this node may be elected, or may receive the key or the signature from a
+		// member.
+		if !errors.Is(err, errNotElected) && !errors.Is(err, keyring.ErrMissing) {
+			return signature, err
+		}
+		select {
+		case <-s.changed:
+		case <-ctx.Done():
+			return block.Signature{}, context.Canceled
+		}
+		if signature, ok := s.verified(ref, signers); ok {
+			return signature, nil
+		}
+	}
+	return block.Signature{}, context.Canceled
+}
+
+// askUntilFound retries Obtain until it succeeds. It runs on its own goroutine, so that an unresponsive member cannot
+// keep Await from using a signature that arrives in the meantime, or from signing after an election.
+func (s *Signatures) askUntilFound(ctx context.Context, ref replication.Ref, signers block.Signers) {
+	logAt := time.Now().Add(unsignedLogAfter)
+	for pause := AskAfter; wait.Sleep(ctx, pause); pause = min(2*pause, askTimeout) {
+		signature, err := s.Obtain(ctx, ref, signers)
+		if err == nil || errors.Is(err, errSignaturePruned) {
+			s.keep(ref.Height, signature)
+			return
+		}
+		if now := time.Now(); now.After(logAt) && ctx.Err() == nil {
+			logAt = now.Add(unsignedLogEvery)
+			s.cfg.Logger.Warn().Err(err).Uint64("height", uint64(ref.Height)).
+				Msg("committed block is still unsigned; signing requires a leader and a member that " +
+					"has the processor key")
+		}
+	}
+}
+
+// Obtain makes one attempt to get a valid signature for a committed block. A leader signs the block itself, first
+// fetching the processor key from the other members if it missed a key rotation (K4). A node that cannot sign requests
+// the signature from the other members.
+func (s *Signatures) Obtain(ctx context.Context, ref replication.Ref, signers block.Signers) (block.Signature, error) {
+	signature, err := s.signer.signInLoop(ctx, ref, signers)
+	if errors.Is(err, keyring.ErrMissing) {
+		if _, err = s.cfg.Keys.Fetch(ctx, signers.At(ref.Height)); err == nil {
+			signature, err = s.signer.signInLoop(ctx, ref, signers)
+		}
+	}
+	if err == nil {
+		return signature, nil
+	}
+	signature, askErr := s.ask(ctx, ref, signers)
+	if askErr != nil {
+		return signature, fmt.Errorf("%w, and %w", err, askErr)
+	}
+	return signature, nil
+}
+
+// ask requests a signature from all connected members in parallel, and returns the first valid signature. It also
+// stores the subsequent signatures in that response, which the next blocks will need.
+func (s *Signatures) ask(ctx context.Context, ref replication.Ref, signers block.Signers) (block.Signature, error) {
+	if s.members == nil {
+		return block.Signature{}, errNoSignature
+	}
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	ids := s.members.Connected()
+	answers := make(chan SignatureList, len(ids))
+	for _, id := range ids {
+		requests.Go(func() {
+			answer, _ := s.members.Signatures(ctx, id, ref.Height) // treat an error as an empty response
+			answers <- answer
+		})
+	}
+	err := errNoSignature
+	for range ids {
+		answer := <-answers
+		if len(answer.List) > 0 && signers.Verify(ref.Height, ref.Hash, answer.List[0]) {
+			s.Receive(ref.Height+1, answer.List[1:]...)
+			return answer.List[0], nil
+		}
+		if ref.Height < answer.Base {
+			err = errSignaturePruned
+		}
+	}
+	return block.Signature{}, err
+}

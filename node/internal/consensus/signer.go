@@ -1,0 +1,123 @@
+package consensus
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/consensus/trace"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// OwnChain is the part of *replication.Chain that signing needs. Only the owner loop may call it.
+type OwnChain interface {
+	BlockAt(h block.Height) (*block.Block, bool)
+	MaySign(r replication.Ref) bool
+	Lacks(r replication.Ref) bool
+}
+
+// SignerConfig contains the processor keys and the other dependencies of [Signatures].
+type SignerConfig struct {
+	Keys  *keyring.Ring
+	Store *blockstore.Store
+	Final FinalChain
+	// Loop is the node's [Loop], and View holds the latest view that the loop has published.
+	Loop interface{ WithChain(use func(OwnChain)) bool }
+	View interface{ Load() *replication.View }
+	// Trusted returns an error for a block that conflicts with the block that the operator has pinned in the config.
+	Trusted interface {
+		Check(h block.Height, hash block.Hash) error
+	}
+	// Repairer starts the repair of a corrupt signature.
+	Repairer interface{ Report(err error) bool }
+	// Trace records each use of a key. It is nil in production.
+	Trace  *trace.Writer
+	Logger zerolog.Logger
+}
+
+// FinalChain provides the blocks that are both committed and signed. It is implemented by *execution.FinalChain.
+type FinalChain interface {
+	// Tip returns the latest final block.
+	Tip() replication.Ref
+	// Stored returns the highest height whose signature has been written to the store.
+	Stored() block.Height
+	// Signers returns the chain's processor keys, each with the range of heights that it signs.
+	Signers() block.Signers
+	// RecentSignature returns the signature for height h if it is cached in memory, and zero otherwise.
+	RecentSignature(h block.Height) block.Signature
+}
+
+// ErrRolledBack is returned when the local chain does not contain the latest block for which this node has stored a
+// signature.
+var ErrRolledBack = errors.New(
+	"the chain is missing its latest signed block: the data directory may have been rolled back")
+
+var errNotElected = errors.New("only the leader signs")
+
+// signer is the only code that signs blocks. Clients trust a block because of its signature, and a signature cannot be
+// revoked. A block is therefore signed only after it is committed, when no other block can replace it at its height
+// (R12).
+//
+// The signer runs in the owner loop, so the role and the commit are checked in the same step that uses the key, and a
+// node never signs after it has stepped down (R1).
+type signer struct {
+	cfg *SignerConfig
+}
+
+// sign signs a committed block with the processor key for its height. It returns errNotElected if this node may not
+// sign the block, and [keyring.ErrMissing] if it lacks the key. Any other error must stop the node. sign runs in the
+// owner loop.
+func (s *signer) sign(own OwnChain, ref replication.Ref, signers block.Signers) (block.Signature, error) {
+	if !own.MaySign(ref) {
+		return block.Signature{}, errNotElected
+	}
+	// Defense in depth, which the protocol itself does not require. If the chain is missing a block that this node
+	// knows to be signed, it has been rolled back, and could now contain a different block at a height that is already
+	// signed (R12).
+	if last := s.cfg.Final.Tip(); own.Lacks(last) {
+		return block.Signature{}, fmt.Errorf("%w (signed %v)", ErrRolledBack, last)
+	}
+	// Never sign a block that conflicts with the block that the operator has pinned: this would be the wrong chain.
+	if err := s.cfg.Trusted.Check(ref.Height, ref.Hash); err != nil {
+		return block.Signature{}, err
+	}
+	// Each height has exactly one valid key, even across key rotations (K1).
+	public := signers.At(ref.Height)
+	key := s.cfg.Keys.Key(public)
+	if key == nil {
+		return block.Signature{}, fmt.Errorf("%w %s", keyring.ErrMissing, public)
+	}
+	s.cfg.Trace.Signed(ref.Height, ref.Hash)
+	return block.Sign(key, ref.Hash), nil
+}
+
+// signInLoop lets another goroutine call sign. It runs sign in a step of the owner loop and waits for the result, or
+// until ctx is done.
+func (s *signer) signInLoop(ctx context.Context, ref replication.Ref, signers block.Signers) (block.Signature, error) {
+	// Fast path that saves followers a trip through the owner loop. The view may be stale, so sign checks the role
+	// again.
+	if s.cfg.View.Load().Role != core.RoleLeader {
+		return block.Signature{}, errNotElected
+	}
+	var signature block.Signature
+	result := make(chan error, 1)
+	if !s.cfg.Loop.WithChain(func(own OwnChain) {
+		var err error
+		signature, err = s.sign(own, ref, signers)
+		result <- err
+	}) {
+		return block.Signature{}, errNotElected
+	}
+	select {
+	case err := <-result:
+		return signature, err
+	case <-ctx.Done():
+		return block.Signature{}, errNotElected
+	}
+}

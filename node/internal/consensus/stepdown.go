@@ -1,0 +1,32 @@
+package consensus
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// explainedChain extends the reason for a step-down with the followers that did not acknowledge a block. This cannot
+// wait for the step-down event, because the replication core discards the acknowledgements when the leadership ends.
+type explainedChain struct{ *replication.Chain }
+
+// Commands implements core.Hook.
+func (c explainedChain) Commands() []core.Command {
+	commands := c.Chain.Commands()
+	for i, command := range commands {
+		if command.Kind != core.CmdStepDown || command.Reason != replication.NoCommitInTime {
+			continue
+		}
+		height := c.Commit().Height + 1
+		var names []string
+		for _, id := range c.Unacknowledged(height) {
+			names = append(names, string(id))
+		}
+		if len(names) > 0 {
+			commands[i].Reason += fmt.Sprintf(": %s did not acknowledge block %d", strings.Join(names, ", "), height)
+		}
+	}
+	return commands
+}

@@ -1,0 +1,333 @@
+// Package monitoring tests the alert rules and Grafana dashboards in this directory, using promtool and a Prometheus
+// server that scrapes real nodes.
+package monitoring
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cli"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/launch"
+)
+
+// asBaton is the environment variable that makes the test binary run as baton.
+const asBaton = "TEST_AS_BATON"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(asBaton) != "" {
+		cli.Main("baton", chain.Ledger{})
+	}
+	m.Run()
+}
+
+func need(t *testing.T, program string) {
+	t.Helper()
+	if _, err := exec.LookPath(program); err != nil && os.Getenv("CI") == "true" {
+		t.Fatal(err)
+	} else if err != nil {
+		t.Skip(err)
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	must(t, err)
+	return string(text)
+}
+
+func promtool(t *testing.T, input string, args ...string) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "promtool", args...)
+	cmd.Stdin = strings.NewReader(input)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("promtool %v: %v\n%s", args, err, out)
+	}
+}
+
+// Every health reason must have an alert, and every alert must have a test.
+func TestRules(t *testing.T) {
+	rules := read(t, "alerts.yml")
+	for _, reason := range health.Reasons() {
+		if !regexp.MustCompile(`["|]` + string(reason) + `["|]`).MatchString(rules) {
+			t.Errorf("%s has no alert", reason)
+		}
+	}
+	checkAlerts(t, "alerts")
+}
+
+// Every bridge alert must have a test, and may use only metrics that the bridge roles export.
+func TestBridgeRules(t *testing.T) {
+	rules := read(t, "bridge-alerts.yml")
+	files, err := filepath.Glob("../../node/internal/modules/bridge/*.go")
+	must(t, err)
+	var code strings.Builder
+	for _, file := range files {
+		if !strings.HasSuffix(file, "_test.go") {
+			code.WriteString(read(t, file))
+		}
+	}
+	for _, m := range regexp.MustCompile(`\bbaton_(\w+)`).FindAllStringSubmatch(rules, -1) {
+		if !strings.Contains(code.String(), `"`+m[1]+`"`) {
+			t.Errorf("no role has the metric %s", m[0])
+		}
+	}
+	checkAlerts(t, "bridge-alerts")
+}
+
+// Every baton-validator alert must have a test, and every query in its dashboard must be valid. The tests in
+// cmd/validator check the metric names against a running signer.
+func TestValidatorRules(t *testing.T) {
+	var board struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	must(t, json.Unmarshal([]byte(strings.ReplaceAll(read(t, "validator-grafana.json"), "$__rate_interval", "1m")),
+		&board))
+	var queries strings.Builder
+	queries.WriteString("groups:\n- name: board\n  rules:\n")
+	for i, panel := range board.Panels {
+		fmt.Fprintf(&queries, "  - {record: panel%d, expr: %q}\n", i, panel.Targets[0].Expr)
+	}
+	file := filepath.Join(t.TempDir(), "board.yml")
+	must(t, os.WriteFile(file, []byte(queries.String()), 0o600))
+	checkAlerts(t, "validator-alerts")
+	promtool(t, "", "check", "rules", file)
+}
+
+// checkAlerts requires a test in testdata/NAME_test.yml for each alert in NAME.yml. Then it checks the rules and runs
+// their tests with promtool.
+func checkAlerts(t *testing.T, name string) {
+	t.Helper()
+	rules, tests := name+".yml", "testdata/"+name+"_test.yml"
+	for _, m := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, rules), -1) {
+		if !strings.Contains(read(t, tests), "alertname: "+m[1]+"\n") {
+			t.Errorf("%s has no test", m[1])
+		}
+	}
+	checkLinks(t, read(t, rules))
+	need(t, "promtool")
+	promtool(t, "", "check", "rules", rules)
+	promtool(t, "", "test", "rules", tests)
+}
+
+// checkLinks requires that each alert links to its own row in TROUBLESHOOTING.md, or to the row of each of its reasons.
+func checkLinks(t *testing.T, rules string) {
+	t.Helper()
+	const (
+		page = "node/docs/TROUBLESHOOTING.md"
+		link = `runbook_url: "https://github.com/baton-ha/baton/blob/main/` + page + "#"
+	)
+	guide := read(t, "../../"+page)
+	for _, rule := range strings.Split(rules, "- alert: ")[1:] {
+		name, _, _ := strings.Cut(rule, "\n")
+		anchors := []string{strings.ToLower(name)}
+		if strings.Contains(rule, link+`{{ $labels.reason }}"`) {
+			anchors = strings.Split(regexp.MustCompile(`reason=~"(.*?)"`).FindStringSubmatch(rule)[1], "|")
+		} else if !strings.Contains(rule, link+anchors[0]+`"`) {
+			t.Errorf("%s does not link to its row", name)
+		}
+		for _, anchor := range anchors {
+			if !strings.Contains(guide, `| <a id="`+anchor+`">`) {
+				t.Errorf("%s links to the row %s, which does not exist", name, anchor)
+			}
+		}
+	}
+}
+
+// A node reports some reasons for only a limited time after an event. Every reason must raise an alert in that time.
+func TestAlertsFireBeforeReasonsExpire(t *testing.T) {
+	need(t, "promtool")
+	lasts := regexp.MustCompile(`TroubleLasts = (\d+) \* time.Minute`).
+		FindStringSubmatch(read(t, "../../node/internal/execution/appreport.go"))
+	if lasts == nil {
+		t.Fatal("execution.TroubleLasts is not defined in minutes")
+	}
+	minutes, err := strconv.Atoi(lasts[1])
+	must(t, err)
+	rules, err := filepath.Abs("alerts.yml")
+	must(t, err)
+	var tests strings.Builder
+	fmt.Fprintf(&tests, "rule_files: [%q]\ntests:\n", rules)
+	for _, reason := range health.Reasons() {
+		fmt.Fprintf(&tests, `- name: %s
+  interval: 1m
+  input_series: [{series: 'baton_health{job="baton", reason="%[1]s"}', values: '1x%[2]d'}]
+  promql_expr_test: [{expr: 'count(ALERTS{alertstate="firing"})', eval_time: %[2]dm, exp_samples: [{value: 1}]}]
+`, reason, minutes-1)
+	}
+	file := filepath.Join(t.TempDir(), "test.yml")
+	must(t, os.WriteFile(file, []byte(tests.String()), 0o600))
+	promtool(t, "", "test", "rules", file)
+}
+
+// prometheus is the address of a running server.
+type prometheus string
+
+// query returns the number of series in the result of expr, or an error if the query fails.
+func (p prometheus) query(expr string) (int, error) {
+	//nolint:noctx // a test's own server
+	resp, err := http.Get("http://" + string(p) + "/api/v1/query?query=" + url.QueryEscape(expr))
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close() //nolint:errcheck // only read from
+	var answer struct {
+		Error string
+		Data  struct{ Result []json.RawMessage }
+	}
+	if err = json.NewDecoder(resp.Body).Decode(&answer); err == nil && answer.Error != "" {
+		err = fmt.Errorf("%s: %s", expr, answer.Error)
+	}
+	return len(answer.Data.Result), err
+}
+
+// await waits until an expression has a result.
+func (p prometheus) await(t *testing.T, expr string) {
+	t.Helper()
+	tick := time.NewTicker(100 * time.Millisecond)
+	defer tick.Stop()
+	for begun := time.Now(); ; <-tick.C {
+		n, err := p.query(expr)
+		if n > 0 {
+			return
+		}
+		if time.Since(begun) > 3*time.Minute {
+			t.Fatalf("%s has no result: %v", expr, err)
+		}
+	}
+}
+
+// scrapeJobs returns several views of one cluster. The job "baton" has a target label named role, as many inventories
+// do. "baton-blindN" cannot reach node N, and "baton-conflict" has a target label that hides a label of a metric.
+func scrapeJobs(urls []string) string {
+	job := func(name, labels string, urls []string) string {
+		return fmt.Sprintf("- {job_name: %s, static_configs: [{targets: ['%s'], labels: {%s}}]}\n", name,
+			strings.ReplaceAll(strings.Join(urls, "', '"), "http://", ""), labels)
+	}
+	jobs := job("baton", "role: ledger", urls) + job("baton-conflict", "kind: metal", urls[:1])
+	for i := range urls {
+		const closedPort = "127.0.0.1:1"
+		jobs += job(fmt.Sprint("baton-blind", i+1), "", slices.Replace(slices.Clone(urls), i, i+1, closedPort))
+	}
+	return jobs
+}
+
+// startPrometheus starts a server that scrapes the nodes. It strips the "for" clauses so that alerts fire immediately;
+// the promtool tests cover those delays.
+func startPrometheus(t *testing.T, port int, urls []string) prometheus {
+	t.Helper()
+	dir, p := t.TempDir(), prometheus(fmt.Sprintf("127.0.0.1:%d", port))
+	rules := regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAllString(read(t, "alerts.yml"), "")
+	settings := "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [alerts.yml]\n" +
+		"scrape_configs:\n" + scrapeJobs(urls)
+	must(t, os.WriteFile(filepath.Join(dir, "alerts.yml"), []byte(rules), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(settings), 0o600))
+	l := launch.New()
+	t.Cleanup(l.Close)
+	server, err := l.StartLogged(exec.CommandContext(t.Context(), "prometheus", "--web.listen-address", string(p),
+		"--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data")),
+		filepath.Join(dir, "log"), nil)
+	must(t, err)
+	t.Cleanup(server.Kill)
+	return p
+}
+
+// The rules and the dashboard may use only metrics that nodes export, and failures in a real cluster must trigger the
+// right alerts.
+func TestRealPrometheus(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	need(t, "prometheus")
+	t.Setenv(asBaton, "1")
+	base, err := launch.FindPorts(t.Context(), 4)
+	must(t, err)
+	dir, c := t.TempDir(), launch.NewCluster()
+	t.Cleanup(c.Close)
+	must(t, c.Init(config.Program{Name: "baton"}, os.Args[:1], config.InitOptions{Nodes: 3, Out: dir, BasePort: base}))
+	must(t, c.Nodes[2].Configure("limits", "free_bytes", 1<<50))
+	must(t, launch.Start(c.Nodes...))
+	p := startPrometheus(t, base+3*launch.PortStep, c.URLs())
+	firing := func(alert string) string { return `ALERTS{alertstate="firing",job="baton",alertname=` + alert + `}` }
+	third := `instance="` + strings.TrimPrefix(c.Nodes[2].URL, "http://") + `"`
+	p.await(t, `count(baton_voters_alive{job="baton"} == 3) == 3`)
+	p.await(t, firing(`"BatonNoReserve"`)) // a voter without disk space does not count
+	p.await(t, firing(`"BatonNodeFault",reason="disk_full",`+third))
+	p.await(t, firing(`"BatonBackupOld"`))
+	p.await(t, `count(ALERTS{job="baton",alertname!~"BatonDiskFillsUp|BatonLeaderFlapping"}) == 3`)
+	p.await(t, `ALERTS{job="baton-conflict",alertname="BatonLabelConflict"}`)
+
+	// One of the blind jobs cannot scrape the leader. It reports the real problem, but no missing leader.
+	p.await(t, `count(ALERTS{job=~"baton-blind.",alertname="BatonNoReserve"}) == 3
+		and on () count(max by (job) (baton_leading{job=~"baton-blind."}) == 0) == 1
+		unless on () ALERTS{alertname="BatonNoLeader"}`)
+
+	metrics, err := c.Nodes[0].Get(t.Context(), "/metrics")
+	must(t, err)
+	promtool(t, string(metrics), "check", "metrics")
+	checkListed(t, string(metrics))
+	checkQueries(t, p)
+
+	// The supervisor restarts a worker that the kernel has killed.
+	var status api.Status
+	must(t, c.Nodes[2].GetJSON(t.Context(), time.Minute, "/v1/status", &status))
+	worker, err := os.FindProcess(status.PID)
+	must(t, err)
+	must(t, worker.Kill())
+	p.await(t, firing(`"BatonNodeIncident",reason="killed",`+third))
+
+	c.Nodes[2].Kill()
+	p.await(t, firing(`"BatonNodeDown"`))
+	p.await(t, firing(`"BatonVoterSilent"`))
+	p.await(t, `count(ALERTS{job=~"baton-blind.",alertname="BatonVoterSilent"}) == 3`)
+	c.Nodes[1].Kill()
+	p.await(t, firing(`"BatonNoLeader"`))
+	p.await(t, firing(`"BatonNodeFault",reason="no_majority"`))
+}
+
+// checkQueries requires that the nodes export the metrics that the rules and the dashboard use, and that Prometheus
+// accepts the dashboard's queries.
+func checkQueries(t *testing.T, p prometheus) {
+	t.Helper()
+	board, declared := read(t, "grafana.json"), declaredMetrics(t)
+	for _, name := range regexp.MustCompile(`\b(baton|process)_\w+`).FindAllString(board+read(t, "alerts.yml"), -1) {
+		if name != "baton_halted" && name != "baton_certificate_expiry_timestamp_seconds" {
+			p.await(t, name)
+		} else if _, ok := declared[name]; !ok { // these nodes are not halted, and do not use TLS
+			t.Errorf("there is no metric %s", name)
+		}
+	}
+	var parsed struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	must(t, json.Unmarshal([]byte(strings.NewReplacer("$job", "baton", "$__rate_interval", "1m").Replace(board)),
+		&parsed))
+	for _, panel := range parsed.Panels {
+		for _, target := range panel.Targets {
+			_, err := p.query(target.Expr)
+			must(t, err)
+		}
+	}
+}

@@ -1,0 +1,331 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+)
+
+// kind describes one health reason: its severity, its cause and the advice for the operator. It is the only source of
+// the reason's row in node/docs/TROUBLESHOOTING.md, which `go test ./node/internal/health -update` regenerates.
+type kind struct {
+	reason api.Reason
+	alarm  bool          // the cluster cannot fix the problem itself, so it is logged as an error and counted
+	quiet  time.Duration // the problem is logged only after it has lasted this long
+	cause  string        // Markdown; only the guide shows it
+	advice string        // plain text; `baton status`, the log and the guide show it
+	guide  string        // an optional page in node/docs with the details, such as "RECOVERY.md#recover"
+}
+
+// kinds lists all reasons, the most important first.
+var kinds = []kind{
+	{
+		reason: api.ReasonFrozen, alarm: true, quiet: patience,
+		cause: "The node has not handled a vote, heartbeat or block for a second, so its view of the cluster is " +
+			"out of date.",
+		advice: "Check the load on that machine, and restart the node.",
+	},
+	{
+		reason: api.ReasonRemoved, alarm: true,
+		cause: "The node was removed, replaced, left out by a recovery, or never added.",
+		advice: "Stop this node. If `baton member replace` wrote new files for it, start it with those files. To add " +
+			"a removed node back, run `baton member add` on a member, with this node's key. Never add a key that " +
+			"has leaked.",
+	},
+	{
+		reason: api.ReasonReplaced, alarm: true, quiet: patience,
+		cause: "The node has joined with another data directory since it last used this directory, so it cannot " +
+			"vote.",
+		advice: "Stop that node, run `baton reinit`, and start it again.",
+	},
+	{
+		reason: api.ReasonNoCluster, quiet: patience,
+		cause: "The data directory is new. The node is waiting for a leader, or for `baton bootstrap`. A node " +
+			"whose cluster was not kept in a recovery must be [retired](RECOVERY.md#an-old-machine-returns).",
+		advice: "Start the missing nodes, and open the ports between the machines. If the chain has run before, " +
+			"mount its data volumes or recover it. Run `baton bootstrap` only to start a new chain.",
+		guide: "RECOVERY.md",
+	},
+	{
+		reason: api.ReasonNoMajority, alarm: true,
+		cause: "There has been no leader for 3 s, and too few voters respond. Clients receive 503.",
+		advice: "Start the unresponsive machines and their nodes, or fix the network. A node that you have replaced " +
+			"needs its new files. Use `baton recover` only if too few disks survive to form a majority.",
+		guide: "RECOVERY.md",
+	},
+	{
+		reason: api.ReasonRecovering,
+		cause: "After `baton recover start`, fewer than three voters hold the chain. Clients receive 503. " +
+			"`baton status` names the missing machines.",
+		advice: "Add machines with `baton member add`.",
+		guide:  "RECOVERY.md#recover",
+	},
+	{
+		reason: api.ReasonCutOff, alarm: true, quiet: patience,
+		cause: "A replica cannot reach any processor, or its token is refused. A processor knows only outdated " +
+			"keys for its peers, and needs [new files](KEYS.md#a-node-has-outdated-keys).",
+		advice: "Check that the processors are running, and that the network to them works. If the message names a " +
+			"proxy, check the proxy too. If the processors require a token, check keys.token in the replica's " +
+			"config.",
+	},
+	{
+		reason: api.ReasonLargePackets, alarm: true,
+		cause: "Only small packets get through, because a switch or a tunnel has a smaller MTU. Nodes test for " +
+			"this during a stall.",
+		advice: "Lower the machines' MTU to match the network between them, or allow ICMP.",
+	},
+	{
+		reason: api.ReasonOtherChain, alarm: true,
+		cause: "A member has a different genesis file, or a replica holds blocks that were lost in a recovery. In " +
+			"the second case, the replica's old data directory is the record of what was lost, and may be the last " +
+			"copy.",
+		advice: "Stop the node with the wrong genesis.json, install the correct file, run `baton reinit`, and start " +
+			"it again. On a replica, keep the old data directory.",
+	},
+	{
+		reason: api.ReasonOtherCluster, alarm: true,
+		cause:  "A node from another cluster of this chain responds, but has no valid processor key.",
+		advice: "Retire that machine: stop it, or block the peer port to it.",
+		guide:  "RECOVERY.md#precedence-of-the-root-key",
+	},
+	{
+		reason: api.ReasonMigration, alarm: true,
+		cause: "The chain has switched to a new version, whose migration fails or hangs. No transaction can " +
+			"commit, and it is too late to cancel the upgrade.",
+		advice: "Fix the migration without changing the version name, install that binary on every node, and " +
+			"restart the nodes.",
+		guide: "UPGRADES.md#when-a-migration-fails",
+	},
+	{
+		reason: api.ReasonCodeMissing, alarm: true,
+		cause: "The binary does not contain the application version that the chain runs, so the node stays at the " +
+			"last block of the previous version (`baton_code_missing`).",
+		advice: "Install the newer binary on that machine, and restart the node.",
+	},
+	{
+		reason: api.ReasonProcessorKey, alarm: true,
+		cause: "The node lacks the current processor key, or the chain needs a new key. A leader without the key " +
+			"builds no blocks.",
+		advice: "Start a member that holds the key. If no member does, or the chain needs a new key, use the root " +
+			"key: `baton key rotate-processor --request FILE`.",
+		guide: "KEYS.md",
+	},
+	{
+		reason: api.ReasonDiskFull, alarm: true,
+		cause: "Less than a quarter of `limits.free_bytes` is free. A leader refuses transactions with 507.",
+		advice: "Free space on that disk or enlarge it. Leave the node running: it resumes by itself, but it cannot " +
+			"start on a completely full disk.",
+		guide: "OPERATING.md#limit-the-disk-space",
+	},
+	{
+		reason: api.ReasonDiskFailing, alarm: true, quiet: patience,
+		cause: "A test write fails or takes more than 2 s, stored data is unreadable, or `meta_dir` is not " +
+			"writable.",
+		advice: "Check that disk. If its contents are lost, stop the node and run `baton reinit`.",
+	},
+	{
+		reason: api.ReasonNoLeader,
+		cause:  "There has been no leader for 3 s, although enough voters respond.",
+		advice: "If this persists, read the voters' logs, and run `baton doctor`.",
+	},
+	{
+		reason: api.ReasonStalled, alarm: true,
+		cause: "Transactions or blocks have waited for 5 s without any block becoming final, or the node has " +
+			"stepped down twice because its blocks were not acknowledged.",
+		advice: "Read the leader's log, and run `baton doctor` to test the disks and the network.",
+	},
+	{
+		reason: api.ReasonPeerLink, alarm: true,
+		cause: "A member responds on its gossip port but has not responded on its peer port for 5 s, or its host " +
+			"name does not resolve.",
+		advice: "Open the peer port in the firewalls and routes of both machines, or fix DNS. `baton doctor` tests " +
+			"the connection.",
+	},
+	{
+		reason: api.ReasonStuck, alarm: true,
+		cause: "The leader has later blocks, but the node's height has not changed for 10 s.",
+		advice: "Read that node's log. On a replica, check sync.sources. If the data directory is corrupt, stop the " +
+			"node and run `baton reinit`.",
+	},
+	{
+		reason: api.ReasonDamaged, alarm: true, quiet: patience,
+		cause: "A block could not be repaired, a table file is corrupt, or files were deleted while the node was " +
+			"running.",
+		advice: "Start a node that has the block. If only a signature is lost, let the affected node lead, so that " +
+			"it signs again. Use `baton reinit` only if another node has all of this node's blocks.",
+		guide: "TROUBLESHOOTING.md#damaged-data",
+	},
+	{
+		reason: api.ReasonOtherProgram, alarm: true,
+		cause: "The binary defines different messages than the other nodes do under the same version name.",
+		advice: "Install the same binary everywhere. If the messages were meant to change, release them under a new " +
+			"version name.",
+	},
+	{
+		reason: api.ReasonNondeterminism, alarm: true,
+		cause: "The node could not reproduce a final block within the last hour, or a transaction or proposed " +
+			"block within the last 10 minutes.",
+		advice: "Keep all data directories, and fix the application.",
+		guide:  "APPLICATION-FAULTS.md#nondeterministic-blocks",
+	},
+	{
+		reason: api.ReasonHandler, alarm: true,
+		cause: "Within the last 10 minutes, a handler terminated the process or ran for 2 s (the log contains its " +
+			"stack). Each leader restarts once, and then rejects the transaction or postpones the scheduled message.",
+		advice: "If a message is the cause, disable its type with `baton message disable`. Then fix the " +
+			"application.",
+		guide: "APPLICATION-FAULTS.md#disable-a-message-type",
+	},
+	{
+		reason: api.ReasonCrashed, alarm: true,
+		cause: "Within the last 10 minutes, the node's process exited unexpectedly and was restarted. The message " +
+			"contains the first line of the panic, which `baton history` also keeps.",
+		advice: "Read the stack trace in that node's log, and fix the bug.",
+	},
+	{
+		reason: api.ReasonQuery, alarm: true,
+		cause: "A query or dry run is still running 2 s after its request, or has terminated the process twice. " +
+			"The node refuses that query, or all dry runs, with 503.",
+		advice: "Fix the application, and restart the node's service: an endless loop keeps a core busy until then.",
+	},
+	{
+		reason: api.ReasonClock, alarm: true,
+		cause: "The clock is more than 5 s away from the majority's time (`baton_clock_offset_seconds`). " +
+			"Alternatively, the latest block is ahead of the clocks, so new blocks repeat its time. If that block is " +
+			"the genesis block, no blocks are built.",
+		advice: "Run `timedatectl` on every machine, and correct the wrong clocks. The node that reports the problem " +
+			"may have the right time. If a wrong clock put the genesis time in the future, and the chain has no " +
+			"blocks yet, you can create the cluster again with `baton init`.",
+	},
+	{
+		reason: api.ReasonUDPLost, alarm: true,
+		cause:  "UDP packets from a member are being lost. The election uses TCP in the meantime.",
+		advice: "Open the gossip port for UDP between these machines.",
+	},
+	{
+		reason: api.ReasonIndex, alarm: true,
+		cause: "The index database fails or does not match the chain, or the application's `Index` fails or hangs.",
+		advice: "Fix the database or the indexer's code. The chain continues meanwhile, and the index catches up " +
+			"afterwards.",
+		guide: "INDEXER.md#failure-modes",
+	},
+	{
+		reason: api.ReasonWebhook, alarm: true, quiet: patience,
+		cause:  "A webhook fails, or is a minute behind (`baton_webhook_height`).",
+		advice: "Fix the receiver. It receives all missed events once it works again.",
+	},
+	{
+		reason: api.ReasonBridge,
+		cause:  "A bridge role has been failing or has seen a shortfall for a minute, or the two chains disagree.",
+		advice: "Check that node's RPC providers, and run `baton bridge status` and `baton bridge audit`.",
+		guide:  "BRIDGE.md",
+	},
+	{
+		reason: api.ReasonIndexBehind,
+		cause:  "The index has been missing a block for 10 s (`baton_index_height`).",
+		advice: "If the lag grows, check the database's load and disk.",
+	},
+	{
+		reason: api.ReasonSlow,
+		cause: "The node is [much slower](OPERATING.md#leader-placement) than another voter, and leaves the " +
+			"leadership to that voter.",
+		advice: "Check the network and the load on that machine with `baton doctor`. If it is small or remote on " +
+			"purpose, set \"lead\": \"last\" in its config.",
+	},
+	{
+		reason: api.ReasonApplication,
+		cause: "The application's own health check fails, its worker failed within the last 30 s, or every `Fetch` " +
+			"fails on this node (`baton_loads_total`). As leader, the node then rejects transactions that load data.",
+		advice: "Read the application's error in `baton status` or in that node's log. Fix what the application " +
+			"needs, such as a setting in the app section of the config. If that node is the leader, run `baton " +
+			"leader transfer` so that another node leads while you fix it.",
+	},
+	{
+		reason: api.ReasonUpgrade,
+		cause: "The proposed version's migration failed its final trial on the leader. The current version keeps " +
+			"running.",
+		advice: "Wait for the leader to retry, or run `baton upgrade cancel` and fix the migration.",
+		guide:  "UPGRADES.md#when-a-migration-fails",
+	},
+	{
+		reason: api.ReasonScheduled,
+		cause: "Scheduled messages have failed and are waiting for a retry, or they have run for 5 s without a " +
+			"pause (`baton_scheduled_messages_total`). Clients are still served.",
+		advice: "Release a version that executes or rejects the messages; it retries them immediately. If a message " +
+			"type keeps scheduling itself, postpone it with `baton message disable`.",
+	},
+	{
+		reason: api.ReasonReplica,
+		cause: "A replica reports a problem (`behind` only after a minute). Anyone who can reach `sync.listen` can " +
+			"send such a report.",
+		advice: "Run `baton status` on that machine.",
+	},
+	{
+		reason: api.ReasonDiskLow,
+		cause: "Less than `limits.free_bytes` is free, so a leader transfers its leadership. Alternatively, the " +
+			"disk that holds `meta_dir` is full.",
+		advice: "Free space on that disk or enlarge it. If the node stores more history than you need, set a " +
+			"shorter retention.period and restart it. Blocks within that period are never deleted to make room.",
+		guide: "OPERATING.md#limit-the-disk-space",
+	},
+	{
+		reason: api.ReasonBackup,
+		cause: "The last run of `baton backup` on that node failed or could not delete old states, or the latest " +
+			"backup that the node has seen is an hour old, or its state is a day old. The node does not prune " +
+			"blocks that have not been backed up.",
+		advice: "Run `baton backup` on that machine, and fix the error that it reports. Check `systemctl status " +
+			"baton-backup.timer` on all nodes.",
+	},
+	{
+		reason: api.ReasonCertificate,
+		cause: "The API's certificate, or an issuer's certificate in the same file, has expired or has less than a " +
+			"sixth of its lifetime left (`baton_certificate_expiry_timestamp_seconds`).",
+		advice: "Renew api.tls_cert, and run `baton reload`.",
+	},
+	{
+		reason: api.ReasonBehind, quiet: patience,
+		cause:  "The node is catching up.",
+		advice: "Wait until the node has caught up. The sync field of /v1/status shows the progress.",
+	},
+	{
+		reason: api.ReasonHistoryMissing,
+		cause: "For 10 s, no responding member has stored some of the blocks or events within the retention period, " +
+			"so clients cannot look up their receipts. This does not change the verdict.",
+		advice: "Start any member that is down, or import the missing blocks with `baton block import`. If no copy " +
+			"survives, run `baton block accept-loss`.",
+		guide: "TROUBLESHOOTING.md#missing-history",
+	},
+	{
+		reason: api.ReasonKilled,
+		cause: "Within the last 10 minutes, the node's process was killed by a signal, for example from the " +
+			"kernel's OOM killer, and was restarted. This does not change the verdict.",
+		advice: "Unless an operator sent the signal, look for an out-of-memory kill in `journalctl -k`.",
+	},
+}
+
+func rank(r api.Reason) int {
+	return slices.IndexFunc(kinds, func(k kind) bool { return k.reason == r })
+}
+
+// Reasons returns all health reasons that this binary can report.
+func Reasons() []api.Reason {
+	out := make([]api.Reason, len(kinds))
+	for i, k := range kinds {
+		out[i] = k.reason
+	}
+	return out
+}
+
+// NewProblem returns a problem with the general advice for its reason, which must be one of Reasons. A caller that
+// knows more about the cause may replace the advice.
+func NewProblem(reason api.Reason, format string, args ...any) api.Problem {
+	k := kinds[rank(reason)]
+	p := api.Problem{Reason: reason, Text: fmt.Sprintf(format, args...), Next: k.advice}
+	if page, _, _ := strings.Cut(k.guide, "#"); page != "" {
+		p.Next += " See " + page + "."
+	}
+	return p
+}

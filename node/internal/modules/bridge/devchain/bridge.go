@@ -1,0 +1,304 @@
+package devchain
+
+import (
+	"bytes"
+	"math/big"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+)
+
+type role byte
+
+const (
+	listener role = iota + 1
+	approver
+	token
+)
+
+// bridge is a Go reimplementation of Bridge.sol. It uses the same names and performs the checks in the same order.
+type bridge struct {
+	address   ethsig.Address
+	chainHash [32]byte
+	sets      ledger.Sets
+	setsHash  [32]byte
+	roles     map[ethsig.Address]role
+	version   uint64
+	histories [][32]byte // running hash after each event, indexed by event id
+	paid      map[uint64]bool
+	// checked caches recovered signers, so that signatures already verified during gas estimation do not slow down
+	// mining.
+	checked map[signed]ethsig.Address
+	guardState
+}
+
+type signed struct {
+	digest    [32]byte
+	signature [ethsig.SignatureBytes]byte
+}
+
+func deploy(address ethsig.Address, data []byte) (*bridge, func() ethwire.Log, error) {
+	encoded, ok := contract.DecodeDeploy(data)
+	if !ok {
+		return nil, nil, errRefused
+	}
+	a := args{Words: contract.Words{Data: encoded}}
+	b := &bridge{
+		histories: make([][32]byte, 1),
+		address:   address, chainHash: a.Word(0), paid: make(map[uint64]bool),
+		checked: make(map[signed]ethsig.Address),
+		guardState: guardState{
+			quotas: make(map[ethsig.Address]quota), waits: make(map[[32]byte]wait), held: make(map[uint64]bool),
+		},
+	}
+	apply, err := b.configureTo(a.sets(a.offset(1)), a.Failed)
+	return b, apply, err
+}
+
+func (b *bridge) call(l *accounting, sender ethsig.Address, value chain.Amount, data []byte) (func(), error) {
+	a := decodeCall(data)
+	var apply func() ethwire.Log
+	var err error
+	switch {
+	case a.is("deposit(bytes32,address,uint256)"):
+		apply, err = b.deposit(l, sender, value, chain.PublicKey(a.Word(0)), a.Address(1), a.Amount(2))
+	case !value.IsZero():
+		return nil, errRefused
+	case a.is("withdraw(uint64,address,address,uint256,bytes)"):
+		apply, err = b.withdraw(l, sender,
+			&ledger.Withdrawal{ID: a.Uint(0), Token: a.Address(1), To: a.Address(2), Amount: a.Amount(3)}, a.bytes(4))
+	case a.is(contract.ConfigureSignature):
+		apply, err = b.configure(l, a.sets(a.offset(0)), a.bytes(1), a.Failed)
+	case a.is("guard(uint8,bytes)") && a.Uint(0) < 256:
+		apply, err = b.guard(l.now, ledger.EmergencyAction(a.Uint(0)), a.bytes(1))
+	default:
+		return nil, errRefused
+	}
+	if a.Failed {
+		return nil, errRefused
+	}
+	if err != nil {
+		return nil, err
+	}
+	return func() { l.logs = append(l.logs, apply()) }, nil
+}
+
+func (b *bridge) deposit(l *accounting, sender ethsig.Address, value chain.Amount, account chain.PublicKey,
+	asset ethsig.Address, amount chain.Amount,
+) (func() ethwire.Log, error) {
+	expected := amount
+	if !asset.IsZero() {
+		expected = chain.Amount{}
+	}
+	allowed := l.allowed[allowance{sender, b.address}]
+	rest, isAllowed := allowed.Sub(amount)
+	switch {
+	case l.now < b.pausedUntil:
+		return nil, refusal("Paused")
+	case b.sets.Closed:
+		return nil, refusal("Closed")
+	case account == (chain.PublicKey{}):
+		return nil, refusal("BadAccount")
+	case b.roles[asset] != token:
+		return nil, refusal("BadToken")
+	case value != expected:
+		return nil, refusal("BadAmount")
+	case !asset.IsZero() && (asset != Token || !isAllowed):
+		return nil, refusal("BadToken")
+	}
+	from := holding{asset, sender}
+	left, ok := l.balances[from].Sub(amount)
+	if !ok {
+		return nil, refusal("BadToken")
+	}
+	if amount.IsZero() {
+		return nil, refusal("BadAmount")
+	}
+	return func() ethwire.Log {
+		to := holding{asset, b.address}
+		l.balances[from] = left
+		l.balances[to], _ = l.balances[to].Add(amount)
+		if !asset.IsZero() {
+			l.allowed[allowance{sender, b.address}] = rest
+		}
+		return b.record(ledger.Event{Kind: ledger.KindDeposit, Account: account, Token: asset, Amount: amount})
+	}, nil
+}
+
+func (b *bridge) withdraw(l *accounting, sender ethsig.Address, w *ledger.Withdrawal,
+	signatures []byte,
+) (func() ethwire.Log, error) {
+	if b.paid[w.ID] {
+		return nil, refusal("AlreadyDone")
+	}
+	if l.now < b.pausedUntil {
+		return nil, refusal("Paused")
+	}
+	digest := b.domain().Withdraw(w.ID, w.Token, w.To, w.Amount)
+	by, ok := b.signers(digest, signatures)
+	if !ok || len(by) != 1+b.sets.ApproverQuorum || by[0] != b.sets.Processor || !ascending(by[1:]) {
+		return nil, refusal("BadSignatures")
+	}
+	for _, a := range by[1:] {
+		if b.roles[a] != approver {
+			return nil, refusal("BadSignatures")
+		}
+	}
+	waited, held := b.waits[digest]
+	after, fits := b.spend(l.now, w.Token, w.Amount)
+	stopped := held && waited.round != b.stops
+	switch {
+	case !held && !fits:
+		return func() ethwire.Log {
+			b.held[w.ID] = true
+			b.heldUntil = b.beginWait(l, digest, b.stops)
+			held := contract.Held{Withdrawal: w.ID, Token: w.Token, To: w.To, Amount: w.Amount, Until: b.heldUntil}
+			return held.Log(b.address)
+		}, nil
+	case held && !stopped && l.now < waited.until:
+		return nil, refusal("TooEarly")
+	}
+	pay, err := l.transfer(w.Token, b.address, w.To, w.Amount)
+	paid := !stopped && err == nil && w.To != b.address &&
+		(w.Token.IsZero() || w.Token == Token && !w.Amount.IsZero())
+	return func() ethwire.Log {
+		b.paid[w.ID] = true
+		if paid {
+			pay()
+		}
+		if delete(b.held, w.ID); len(b.held) == 0 {
+			b.heldUntil = 0
+		}
+		if paid && !held {
+			b.quotas[w.Token] = after
+		}
+		return b.record(ledger.Event{
+			Kind: ledger.KindDone, Withdrawal: w.ID, Paid: paid, Payer: sender,
+			Token: w.Token, To: w.To, Amount: w.Amount,
+		})
+	}, nil
+}
+
+func (b *bridge) configure(l *accounting, next ledger.Sets, signatures []byte,
+	failed bool,
+) (func() ethwire.Log, error) {
+	if failed {
+		return nil, errRefused
+	}
+	hash := next.Hash()
+	digest := b.domain().Configure(b.version+1, hash)
+	groups := len(b.groups(digest, signatures))
+	if groups < 2 {
+		return nil, refusal("BadSignatures")
+	}
+	if groups < allGroups && (l.now < b.pausedUntil || b.unanimous) {
+		return nil, refusal("NeedsAllGroups")
+	}
+	if hash != b.setsHash {
+		if announce, err := b.announce(l, digest, hash, groups == allGroups); announce != nil || err != nil {
+			return announce, err
+		}
+	}
+	return b.configureTo(next, false)
+}
+
+func (b *bridge) configureTo(s ledger.Sets, failed bool) (func() ethwire.Log, error) {
+	if failed || s.Processor.IsZero() || s.PayGas == 0 || s.ListenerQuorum == 0 ||
+		s.ListenerQuorum > len(s.Listeners) ||
+		s.ApproverQuorum == 0 || s.ApproverQuorum > len(s.Approvers) || len(s.Limits) != len(s.Tokens) {
+		return nil, refusal("BadSets")
+	}
+	roles := make(map[ethsig.Address]role)
+	for _, group := range []struct {
+		role    role
+		members []ethsig.Address
+	}{{listener, s.Listeners}, {approver, s.Approvers}, {token, s.Tokens}} {
+		for _, a := range group.members {
+			if (a.IsZero() && group.role != token) || a == s.Processor || roles[a] != 0 {
+				return nil, refusal("BadSets")
+			}
+			roles[a] = group.role
+		}
+	}
+	return func() ethwire.Log {
+		b.version++
+		b.sets = s
+		b.setsHash = s.Hash()
+		b.roles = roles
+		b.keysAt = 0
+		b.unanimous = false
+		return b.record(ledger.Event{Kind: ledger.KindConfigured, Version: b.version, Sets: b.setsHash})
+	}, nil
+}
+
+func (b *bridge) domain() *ledger.Domain {
+	return &ledger.Domain{ChainID: ChainID, Contract: b.address, ChainHash: b.chainHash}
+}
+
+func (b *bridge) record(e ledger.Event) ethwire.Log {
+	e.ID = uint64(len(b.histories))
+	b.histories = append(b.histories, e.Extend(b.histories[e.ID-1]))
+	return contract.EncodeLog(b.address, &e, b.histories[e.ID])
+}
+
+// signers returns the accounts that signed the digest. It returns false if a signature is invalid.
+func (b *bridge) signers(digest [32]byte, signatures []byte) ([]ethsig.Address, bool) {
+	if len(signatures)%ethsig.SignatureBytes != 0 {
+		return nil, false
+	}
+	var by []ethsig.Address
+	for s := range slices.Chunk(signatures, ethsig.SignatureBytes) {
+		k := signed{digest, [ethsig.SignatureBytes]byte(s)}
+		a, ok := b.checked[k]
+		if !ok {
+			if a, ok = ethsig.Recover(k.digest, k.signature); !ok {
+				return nil, false
+			}
+			b.checked[k] = a
+		}
+		by = append(by, a)
+	}
+	return by, true
+}
+
+func ascending(list []ethsig.Address) bool {
+	for i := 1; i < len(list); i++ {
+		if bytes.Compare(list[i-1][:], list[i][:]) >= 0 {
+			return false
+		}
+	}
+	return true
+}
+
+func (b *bridge) view(now uint64, data []byte) ([]byte, error) {
+	a := decodeCall(data)
+	switch {
+	case a.is("historyUpTo(uint64)"):
+		id := min(a.Uint(0), uint64(len(b.histories)-1))
+		return slices.Concat(contract.Uint(now), contract.Uint(id), b.histories[id][:]), nil
+	case a.is("version()"):
+		return contract.Uint(b.version), nil
+	case a.is("guardState()"):
+		return slices.Concat(contract.Uint(now), contract.Uint(b.pausedUntil), contract.Uint(b.heldUntil),
+			contract.Uint(b.keysAt), contract.Uint(b.pauses), contract.Uint(b.stops)), nil
+	case a.is("waitingSince()"):
+		return contract.Uint(b.waitingSince), nil
+	case a.is("chain()"):
+		return b.chainHash[:], nil
+	case a.is("sets()"):
+		return b.setsHash[:], nil
+	case a.is("paid(uint256)"):
+		bits, first := new(big.Int), a.Uint(0)*256
+		for i := range 256 {
+			if b.paid[first+uint64(i)] {
+				bits.SetBit(bits, i, 1)
+			}
+		}
+		return bits.FillBytes(make([]byte, 32)), nil
+	}
+	return nil, errRefused
+}

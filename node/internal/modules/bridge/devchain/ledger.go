@@ -1,0 +1,164 @@
+package devchain
+
+import (
+	"errors"
+	"math/big"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/ethwire"
+)
+
+// errRefused is returned when a contract call reverts without a reason.
+var errRefused = errors.New("execution reverted")
+
+// errInsufficient is returned when the sender cannot cover a transaction's value. The message matches go-ethereum's.
+var errInsufficient = errors.New("insufficient funds for gas * price + value")
+
+// refusal is a revert of the bridge contract, identified by the name of its custom error, such as "Paused".
+type refusal string
+
+func (r refusal) Error() string { return "execution reverted: " + string(r) }
+
+// accounting is the state after a block.
+type accounting struct {
+	now      uint64 // time of the block, in Unix seconds
+	number   uint64 // number of the latest non-empty block
+	nonces   map[ethsig.Address]uint64
+	balances map[holding]chain.Amount
+	allowed  map[allowance]chain.Amount // ERC-20 allowances
+	bridges  map[ethsig.Address]*bridge
+	receipts map[ethwire.Hash]receipt
+	logs     []ethwire.Log
+}
+
+// holding identifies an owner's balance of the token, or of Ether if token is the zero address.
+type holding struct{ token, owner ethsig.Address }
+
+type allowance struct{ owner, spender ethsig.Address }
+
+type receipt struct {
+	Status          ethwire.Quantity `json:"status"`
+	TransactionHash ethwire.Hash     `json:"transactionHash"`
+	BlockNumber     ethwire.Quantity `json:"blockNumber"`
+	ContractAddress *ethsig.Address  `json:"contractAddress"`
+	Logs            []ethwire.Log    `json:"logs"`
+}
+
+func newLedger() *accounting {
+	l := &accounting{
+		nonces:   make(map[ethsig.Address]uint64),
+		balances: make(map[holding]chain.Amount),
+		allowed:  make(map[allowance]chain.Amount),
+		bridges:  make(map[ethsig.Address]*bridge),
+		receipts: make(map[ethwire.Hash]receipt),
+	}
+	for n := range Keys {
+		owner := Key(n).Address()
+		l.balances[holding{owner: owner}], l.balances[holding{Token, owner}] = Funds(), Funds()
+	}
+	return l
+}
+
+// execute applies a transaction and records its receipt. A transaction that reverts only consumes its nonce.
+func (l *accounting) execute(t *signedTx, number uint64) {
+	r := receipt{TransactionHash: t.hash, BlockNumber: ethwire.Quantity(number), Logs: []ethwire.Log{}}
+	l.number = number
+	nonce := l.nonces[t.sender]
+	l.nonces[t.sender]++
+	if apply, err := l.call(t.sender, nonce, t.To, t.Value, t.Data); err == nil {
+		before := len(l.logs)
+		r.Status, r.ContractAddress = 1, apply()
+		for i := range l.logs[before:] {
+			l.logs[before+i].BlockNumber = r.BlockNumber
+			l.logs[before+i].TransactionHash = t.hash
+		}
+		r.Logs = append(r.Logs, l.logs[before:]...)
+	}
+	l.receipts[t.hash] = r
+}
+
+// call validates a transaction without changing the state, and returns a function that applies it. That function
+// returns the address of the new contract for a deployment, and nil otherwise.
+func (l *accounting) call(sender ethsig.Address, nonce uint64, to *ethsig.Address, wei *big.Int,
+	data []byte,
+) (func() *ethsig.Address, error) {
+	if wei.BitLen() > 256 {
+		return nil, errRefused
+	}
+	value := amountOf(wei)
+	if _, ok := l.balances[holding{owner: sender}].Sub(value); !ok {
+		return nil, errInsufficient
+	}
+	if to == nil {
+		address := ethwire.ContractAddress(sender, nonce)
+		b, apply, err := deploy(address, data)
+		if err != nil || !value.IsZero() {
+			return nil, errors.Join(err, errRefused)
+		}
+		return func() *ethsig.Address {
+			l.bridges[address] = b
+			l.logs = append(l.logs, apply())
+			return &address
+		}, nil
+	}
+	var apply func()
+	var err error
+	switch b := l.bridges[*to]; {
+	case b != nil:
+		apply, err = b.call(l, sender, value, data)
+	case *to == Token:
+		if !value.IsZero() {
+			return nil, errRefused
+		}
+		apply, err = l.callToken(sender, data)
+	default:
+		apply, err = l.transfer(ethsig.Address{}, sender, *to, value)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return func() *ethsig.Address { apply(); return nil }, nil
+}
+
+// transfer validates a transfer of Ether or of the token, and returns a function that applies it.
+func (l *accounting) transfer(token, from, to ethsig.Address, amount chain.Amount) (func(), error) {
+	rest, ok := l.balances[holding{token, from}].Sub(amount)
+	if !ok || (token.IsZero() && (to == Refuser || to == Token || l.bridges[to] != nil)) {
+		return nil, errRefused
+	}
+	return func() {
+		l.balances[holding{token, from}] = rest
+		sum, _ := l.balances[holding{token, to}].Add(amount) // cannot overflow: total funds are far below 2^256
+		l.balances[holding{token, to}] = sum
+	}, nil
+}
+
+// callToken validates a call to the ERC-20 token's approve or transfer function, and returns a function that applies
+// it.
+func (l *accounting) callToken(sender ethsig.Address, data []byte) (func(), error) {
+	a := decodeCall(data)
+	other, amount := a.Address(0), a.Amount(1)
+	if a.Failed {
+		return nil, errRefused
+	}
+	switch {
+	case a.is("approve(address,uint256)"):
+		return func() { l.allowed[allowance{sender, other}] = amount }, nil
+	case a.is("transfer(address,uint256)"):
+		return l.transfer(Token, sender, other, amount)
+	}
+	return nil, errRefused
+}
+
+// view executes a read-only contract call.
+func (l *accounting) view(now uint64, to ethsig.Address, data []byte) ([]byte, error) {
+	if b := l.bridges[to]; b != nil {
+		return b.view(now, data)
+	}
+	if a := decodeCall(data); to == Token && a.is("balanceOf(address)") && !a.Failed {
+		return contract.Amount(l.balances[holding{Token, a.Address(0)}]), nil
+	}
+	return nil, errRefused
+}

@@ -1,0 +1,119 @@
+package bridge
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+)
+
+// theftAddress is the address that receives payments signed with stolen keys.
+var theftAddress = ethsig.Address{0xba, 0xd}
+
+// steal bypasses the baton chain, and makes the contract pay out using the keys of the processor and the approvers.
+func (w *testEnv) steal(id, amount uint64) {
+	w.Helper()
+	o := ledger.SignedPaymentCall{
+		Withdrawal: ledger.Withdrawal{ID: id, To: theftAddress, Amount: chain.NewAmount(amount)},
+	}
+	digest := w.st.WithdrawalDigest(w.bridge(), &o.Withdrawal)
+	o.Signatures = append(sign(digest, w.processor), sign(digest, w.approvers[:quorum]...)...)
+	w.call(devchain.Key(4), &w.bridge().Contract, 0, contract.Withdraw(&o))
+	w.mine()
+}
+
+// wantAlarm checks that both a watcher and an audit report the given missing amount.
+func (w *testEnv) wantAlarm(when string, missing int) {
+	w.Helper()
+	if surplus, known := w.watchContract()["bridge_surplus"]; !known || surplus != float64(-missing) {
+		w.Errorf("%s: the surplus is %v", when, surplus)
+	}
+	if a := w.audit(); a.Assets[0].Surplus != strconv.Itoa(-missing) || a.Backed != (missing == 0) {
+		w.Errorf("%s: %+v", when, a)
+	}
+}
+
+// An attacker with stolen keys makes payments under the ID of an open withdrawal and under the next two IDs. The loss
+// is reported, the withdrawal is returned, and the bridge resumes once the shortfall is covered.
+func TestUnorderedPayment(t *testing.T) {
+	w := newLimitedEnv(t)
+	fund := testKey(t, 72)
+	w.must(w.user, ethWithdrawal(w.user, 50))
+	w.steal(1, 50)
+	w.steal(2, 20)
+	w.steal(3, 0)
+	w.wantAlarm("before the chain has the events", 70)
+	w.settle(w.approvers...)
+	w.wantAlarm("afterwards", 70)
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "1000"})
+	if end, err := w.st.WithdrawalEnd(testBridge, 1); err != nil || end.Paid || !w.bridge().Stopped() {
+		t.Errorf("%+v, %v, %+v", end, err, w.bridge().Progress)
+	}
+
+	w.depositFor(1, fund, 75)
+	w.listen()
+	w.resolve(ethOf(fund, 75))
+	w.must(w.user, ethWithdrawal(w.user, 30))
+	w.submit()
+	w.depositFor(0, w.user, 1)
+	w.wantAlarm("with a payment and a deposit on their way", 0)
+	w.settle()
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "971", fund: "5"})
+	w.wantExact()
+}
+
+// A reorg removes a theft whose loss has already been covered, and the attacker repeats the theft. The loss must not be
+// covered twice.
+func TestForkOfACoveredLoss(t *testing.T) {
+	w := newLimitedEnv(t)
+	before := w.head()
+	w.burnAllForALoss()
+	w.external.Reorg(w.head()-before, true)
+	w.resolve()
+	w.steal(1, 5)
+	w.settle()
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "995"})
+	w.wantExact()
+}
+
+// burnAllForALoss steals 5 wei, and then passes a resolution that asks to burn the user's whole balance of 1000 wei.
+func (w *testEnv) burnAllForALoss() {
+	w.Helper()
+	w.steal(1, 5)
+	w.settle()
+	w.resolve(ethOf(w.user, 1000))
+}
+
+func TestListBurnsOnlyTheShortfall(t *testing.T) {
+	w := newLimitedEnv(t)
+	w.burnAllForALoss()
+	w.resolve(ethOf(w.user, 995))
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "995"})
+	w.wantExact()
+}
+
+func TestBrokenTokenHidesNoOtherAsset(t *testing.T) {
+	w := newLimitedEnv(t)
+	w.steal(1, 5)
+	call := fmt.Sprintf("%x", contract.BalanceOf(w.bridge().Contract))
+	w.withProvider("eth_call", func(params string) any {
+		if strings.Contains(params, call) {
+			return "0x"
+		}
+		return nil
+	}, func() { w.wantAlarm("with a broken token", 5) })
+}
+
+func TestWatcherNeedsNoBackupProvider(t *testing.T) {
+	w := newLimitedEnv(t)
+	w.changeLink = func(l *Link) { l.Providers = &evm.Config{URLs: []string{w.url, "http://127.0.0.1:1"}} }
+	w.steal(1, 5)
+	w.wantAlarm("with a dead backup", 5)
+}

@@ -1,0 +1,189 @@
+package index
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
+)
+
+const (
+	// blocksPatience is how long the cursor of the blocks may stall before another indexer takes over.
+	blocksPatience = 2 * time.Second
+	// gather is the minimum interval between two batches, which lets blocks accumulate when the writer has caught up.
+	// watchEvery is how often the other indexers poll the cursor while it is behind. idleEvery is how often every
+	// indexer polls it while there are no new blocks.
+	gather     = 20 * time.Millisecond
+	watchEvery = 200 * time.Millisecond
+	idleEvery  = time.Second
+	// After an error, the retry delay starts at firstRetry and doubles up to longestRetry.
+	firstRetry   = 50 * time.Millisecond
+	longestRetry = 2 * time.Second
+	// statementTimeout is the timeout for one batch. answerTimeout is the timeout for cheap PostgreSQL statements,
+	// such as reading the position.
+	statementTimeout = time.Minute
+	answerTimeout    = 5 * time.Second
+)
+
+// errFenced aborts a transaction when this indexer is no longer the writer.
+var errFenced = errors.New("another indexer has taken over")
+
+// job is a task whose progress is tracked by a cursor in the database: *blockJob or *webhookJob. Of the indexers that
+// share a database, only one performs a given job at a time.
+type job interface {
+	// cursor returns the name of the cursor.
+	cursor() string
+	// prepare does any setup that the job needs, such as creating its cursor. It reports whether the caller should
+	// read the position again before continuing.
+	prepare(ctx context.Context, p *position) (again bool, err error)
+	// progress returns the height up to which the job is done, and the height up to which it could proceed now.
+	progress(p *position) (done, possible block.Height)
+	// advance performs the next part of the job. It returns errFenced if the cursor has changed since p was read.
+	advance(ctx context.Context, p *position) error
+}
+
+// follower runs a job while this node is the job's writer, and takes the job over if another writer stalls (X2). It
+// re-reads the position from the database on every turn, so there is no cached state to repair after an error.
+type follower struct {
+	*Index
+	job job
+	// patience is the current takeover timeout. It starts at usual, and grows after takeovers that make no progress.
+	usual, patience time.Duration
+	last            cursor    // the job's height and writer on the previous turn
+	since           time.Time // when last changed, or when the job was last idle
+}
+
+// follow runs job j until ctx is done, retrying errors with backoff. patience is how long another writer may stall
+// before this node takes over.
+func (x *Index) follow(ctx context.Context, j job, patience time.Duration) {
+	f := follower{Index: x, job: j, usual: patience, patience: patience, since: time.Now()}
+	connected, retry := false, firstRetry
+	for ctx.Err() == nil {
+		var err error
+		if !connected && x.writes() {
+			if err = x.db.endStalled(ctx, f.patience); err == nil && j.cursor() == cursorBlocks {
+				err = x.migrate(ctx)
+			}
+		}
+		if err == nil {
+			err = f.turn(ctx)
+		}
+		if errors.Is(err, errFenced) || ctx.Err() != nil {
+			err = nil
+		}
+		x.setFailure(j.cursor(), err)
+		if connected = err == nil; connected {
+			retry = firstRetry
+			continue
+		}
+		if _, ok := errors.AsType[receiverError](err); ok {
+			x.http.CloseIdleConnections() // a new connection may reach another receiver behind a load balancer
+		} else {
+			x.db.reconnect()
+		}
+		wait.Sleep(ctx, retry)
+		retry = min(2*retry, longestRetry)
+	}
+}
+
+// turn runs one iteration of the job loop: it reads the position, and then advances the job, takes it over, or waits.
+func (f *follower) turn(ctx context.Context) error {
+	begun := time.Now()
+	reading, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	brief, cancelBrief := f.db.briefly(ctx)
+	defer cancelBrief()
+	p, err := f.readPosition(brief, f.db.writer)
+	if err != nil {
+		return err
+	}
+	f.observe(p)
+	if err := f.checkHistory(reading, p); err != nil {
+		return err
+	}
+	if !f.writes() {
+		wait.Sleep(ctx, idleEvery)
+		return nil
+	}
+	if again, err := f.job.prepare(ctx, p); again || err != nil {
+		return err
+	}
+	done, possible := f.job.progress(p)
+	now := cursor{done, p.cursors[f.job.cursor()].writer}
+	if now.height != f.last.height {
+		f.patience = f.usual
+	}
+	if now != f.last || done >= possible {
+		f.last = now
+		f.since = time.Now()
+	}
+	switch {
+	case done >= possible:
+		f.awaitBlock(ctx, done+1)
+		f.since = time.Now()
+		wait.Sleep(ctx, gather-time.Since(begun))
+		return nil
+	case now.writer == f.cfg.Writer:
+		err := f.job.advance(ctx, p)
+		wait.Sleep(ctx, gather-time.Since(begun))
+		return err
+	case now.writer == "" || time.Since(f.since) > f.patience:
+		return f.takeOver(reading, p)
+	default:
+		wait.Sleep(ctx, watchEvery)
+		return nil
+	}
+}
+
+// awaitBlock waits until block h is final on this node, but no longer than idleEvery.
+func (f *follower) awaitBlock(ctx context.Context, h block.Height) {
+	ctx, cancel := context.WithTimeout(ctx, idleEvery)
+	defer cancel()
+	_, _ = f.chain.Wait(ctx, h) // the next turn reads the height again
+}
+
+// takeOver makes this node the job's writer, unless the cursor has changed in the meantime. Each takeover doubles the
+// takeover timeout (patience) until the cursor advances. Otherwise, with a slow database, two indexers could keep
+// interrupting each other's batches forever.
+func (f *follower) takeOver(ctx context.Context, p *position) error {
+	if err := f.db.endStalled(ctx, f.patience/2); err != nil {
+		return err
+	}
+	name := f.job.cursor()
+	old := p.cursors[name]
+	err := f.db.write(ctx, func(tx *writeTx) error {
+		return tx.moveCursor(ctx, name, old, cursor{old.height, f.cfg.Writer})
+	})
+	if err != nil {
+		return err
+	}
+	f.patience = min(2*f.patience, statementTimeout)
+	f.cfg.Logger.Info().Str("cursor", name).Uint64("height", uint64(old.height)).Str("before", old.writer).
+		Msg("took over as index writer")
+	return nil
+}
+
+// moveCursor is a compare-and-swap on a cursor: it sets the cursor to to if it still equals from, and otherwise
+// returns errFenced, so that no block is written twice (X1). Call it first in a transaction, because in PostgreSQL it
+// locks the cursor's row.
+func (tx *writeTx) moveCursor(ctx context.Context, name string, from, to cursor) error {
+	result, err := tx.ExecContext(ctx,
+		`UPDATE cursors SET height = $1, writer = $2 WHERE name = $3 AND height = $4 AND writer = $5`,
+		int64(to.height), to.writer, name, int64(from.height), from.writer)
+	if err != nil {
+		return err
+	}
+	changed, err := result.RowsAffected()
+	if err == nil && changed != 1 {
+		return errFenced
+	}
+	return err
+}
+
+// addCursor creates a cursor at height h with no writer, unless the cursor already exists.
+func (tx *writeTx) addCursor(ctx context.Context, name string, h block.Height) error {
+	_, err := tx.ExecContext(ctx, `INSERT INTO cursors VALUES ($1, $2, '') ON CONFLICT DO NOTHING`, name, int64(h))
+	return err
+}

@@ -1,0 +1,66 @@
+package recovery
+
+import (
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+)
+
+// Config contains the node settings that a recovery needs. Obtain it from node.Config.Recovery.
+type Config struct {
+	settings.Sections
+	ID          string
+	ChainID     string
+	DataDir     string
+	MetaDir     string // holds the high-water-mark file and the recovery report; "" disables both
+	SocketDir   string // directory of the admin socket; "" disables the socket
+	Disk        blockstore.FS
+	Executor    *chain.Executor
+	Signers     block.Signers // processor key and root keys from the genesis file
+	Keys        *keyring.Ring // nil for a replica, which may only call Show
+	GossipAddr  string        // gossip host:port that this node advertises to its peers
+	MinElection time.Duration // minimum election timeout
+	Peer        peer.Config
+	Logger      zerolog.Logger
+}
+
+func (c *Config) openStore() (*blockstore.Store, error) {
+	return blockstore.Open(blockstore.Options{
+		Dir: c.DataDir, FS: c.Disk, Logger: c.Logger, CacheBytes: int64(c.Limits.StoreCacheBytes),
+	})
+}
+
+// self returns this node's ID, node key and advertised addresses.
+func (c *Config) self() Node {
+	self := c.Peer.Self()
+	n := Node{ID: c.ID, GossipAddr: c.GossipAddr, PeerAddr: self.Addr}
+	copy(n.Key[:], self.PublicKey)
+	return n
+}
+
+// ReportFile returns the path of the file that contains the report of this node's last recovery.
+func (c *Config) ReportFile() string { return filepath.Join(c.MetaDir, c.ID+".recovery.txt") }
+
+// report writes text, preceded by a timestamp, to ReportFile, replacing any earlier report.
+func (c *Config) report(text string) error {
+	if c.MetaDir == "" {
+		return nil
+	}
+	err := c.Disk.MkdirAll(c.MetaDir, 0o700)
+	if err == nil {
+		err = blockstore.ReplaceFile(c.Disk, c.ReportFile(), time.Now().UTC().Format(time.RFC3339)+"\n"+text)
+	}
+	if err != nil {
+		return fmt.Errorf("write the report: %w", err)
+	}
+	return nil
+}

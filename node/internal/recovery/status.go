@@ -1,0 +1,264 @@
+package recovery
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/archive"
+	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+// Ref identifies a block by its height and hash.
+type Ref struct {
+	Height block.Height `json:"height"`
+	Hash   block.Hash   `json:"hash"`
+}
+
+// Position is used to compare how up to date two chains are, in the same way as an election does (PROTOCOL R6), except
+// that a chain from a more recently formed cluster always ranks higher.
+type Position struct {
+	Formed core.Term `json:"founded_term"`
+	Synced core.Term `json:"synced_term"`
+	Tip    Ref       `json:"tip"`
+}
+
+func (p Position) compare(o Position) int {
+	return cmp.Or(cmp.Compare(p.Formed, o.Formed), cmp.Compare(p.Synced, o.Synced),
+		cmp.Compare(p.Tip.Height, o.Tip.Height))
+}
+
+// NodeStatus describes a data directory, and the node that runs on it.
+type NodeStatus struct {
+	Node
+	// Cluster is the ID of the directory's cluster, or zero if the directory has never been in a cluster.
+	Cluster block.Hash `json:"cluster,omitzero"`
+	// Term is the highest term recorded in the directory. A running node also takes its high-water mark into account.
+	Term   core.Term `json:"term"`
+	Voters []string  `json:"voters,omitempty"`
+	// Seats identifies the directory and the voters by incarnation, which is how an election counts them.
+	Seats Seats `json:"seats,omitzero"`
+	// Members contains the node keys and the removed nodes from the latest configuration that the node has stored.
+	Members cluster.StoredPeers `json:"members,omitzero"`
+	// Addresses lists the peer addresses of all nodes known to this node.
+	Addresses []string `json:"addresses,omitempty"`
+
+	Genesis block.Hash `json:"genesis,omitzero"`
+	// Base is the lowest height from which all blocks are stored.
+	Base block.Height `json:"base"`
+	// Stored is the height of the latest state checkpoint.
+	Stored block.Height `json:"state_height"`
+	// Final is the latest signed block, or zero if there is none. Tail contains the hashes of the stored blocks above
+	// it.
+	Final    Ref          `json:"final"`
+	Tail     []block.Hash `json:"tail,omitempty"`
+	Position Position     `json:"position"`
+	// Served is the term of the latest recovery in this chain that has served clients, which a cluster does only after
+	// it has rotated the processor key (PROTOCOL K5). It is 0 if there was none.
+	Served core.Term `json:"served_term,omitempty"`
+	// Problems lists the reasons why the directory may lack blocks that its node has acknowledged.
+	Problems []string `json:"problems,omitempty"`
+	State
+	// Signature is the signature over Disputes, made with the node key. It is empty if there are no disputes.
+	Signature []byte `json:"signature,omitempty"`
+
+	// Time is the current time on a running node, in Unix seconds.
+	Time int64 `json:"time,omitempty"`
+	// Leader is the leader that a running node follows.
+	Leader string `json:"leader,omitempty"`
+	// Waiting is the reason why the node may not take part in a cluster, such as a halt, or "" if it may.
+	Waiting string `json:"waiting,omitempty"`
+	// Halted is set if the process responds but is not running a node: it is a [HaltedNode]. The chain of a halted
+	// directory does not change.
+	Halted bool `json:"halted,omitempty"`
+	// Root contains the latest key rotation granted by the root keys, preceded by the rotation before it if there is
+	// one.
+	Root []block.Rotation `json:"root,omitempty"`
+
+	// unproven is set if the status arrived on a connection that was not authenticated with a valid processor key. In
+	// that case only Root can be verified, and all other fields are untrusted.
+	unproven bool
+}
+
+// Seats contains the incarnation of a data directory, and the incarnations of the voters in its configuration.
+type Seats struct {
+	Own     core.Inc           `json:"own"`
+	Voters  []core.Inc         `json:"voters"`
+	Version core.ConfigVersion `json:"version"`
+}
+
+// brief returns the subset of a status that may be exchanged on a connection without a valid processor key.
+func (s *NodeStatus) brief() *NodeStatus {
+	b := &NodeStatus{Node: Node{ID: s.ID, PeerAddr: s.PeerAddr}, Leader: s.Leader, Root: s.Root, unproven: s.unproven}
+	if s.inCluster() {
+		b.Cluster = s.Cluster
+	}
+	return b
+}
+
+// directory is read access to a data directory. It is implemented by [blockstore.Store] and [blockstore.Reader].
+type directory interface {
+	archive.Source
+	Tip() (block.Height, block.Hash)
+	Position() (synced uint64, height block.Height, tip block.Hash)
+	Checkpoint() (blockstore.Checkpoint, bool)
+	Election() []byte
+	Recovery() []byte
+}
+
+// statusOf returns a NodeStatus with only those fields set that can be read from a data directory.
+func statusOf(f directory) (s *NodeStatus, err error) {
+	state, _ := f.Checkpoint()
+	s = &NodeStatus{Base: f.Base(), Stored: state.Height}
+	if s.State, err = decodeState(f.Recovery()); err != nil {
+		return nil, err
+	}
+	if s.Formation != nil {
+		s.Addresses = slices.Clone(s.Formation.Addresses)
+	}
+	if s.Intent != nil {
+		s.Addresses = union(s.Addresses, s.Intent.Addresses)
+	}
+	if err := s.readElection(f.Election()); err != nil {
+		return nil, err
+	}
+	s.readChain(f)
+	return s, nil
+}
+
+func (s *NodeStatus) readElection(raw []byte) error {
+	if raw == nil {
+		return nil
+	}
+	hs, err := driver.DecodeState(raw)
+	if err != nil {
+		return fmt.Errorf("stored election state: %w", err)
+	}
+	s.Cluster = block.Hash(hs.ClusterID)
+	s.Term = hs.Term
+	if hs.Stale {
+		s.Problems = append(s.Problems, "other nodes have shown that the directory is a stale copy")
+	}
+	s.Seats = Seats{Own: hs.Inc, Version: hs.Cfg.Version}
+	for _, m := range hs.Cfg.Members {
+		if m.Voter {
+			s.Voters = append(s.Voters, string(m.ID))
+			s.Seats.Voters = append(s.Seats.Voters, m.Inc)
+		}
+	}
+	s.Members = cluster.PeersOf(hs.Cfg, nil)
+	s.Addresses = union(s.Addresses, peerAddrs(s.Members))
+	return nil
+}
+
+// readChain fills in the fields that describe the end of the directory's chain, such as Final, Tail and Position. It
+// uses only the blocks that are readable.
+func (s *NodeStatus) readChain(f directory) {
+	if zero, err := f.Block(0); err == nil {
+		s.Genesis = zero.Hash()
+	}
+	var last *block.Block
+	for h := f.Committed().Height; h >= max(s.Base, 1) && last == nil; h-- {
+		if final, err := f.Final(h); err == nil {
+			last = final.Block
+			s.Final = Ref{h, last.Hash()}
+		}
+	}
+	synced, promised, _ := f.Position()
+	tip, _ := f.Tip()
+	for h := s.Final.Height + 1; h <= tip; h++ {
+		b, err := f.Block(h)
+		if err != nil {
+			break
+		}
+		last = b
+		s.Tail = append(s.Tail, b.Hash())
+	}
+	if last != nil {
+		// Fall back to the term of the last block in case the stored synced term is unknown, or refers to blocks that
+		// are now missing.
+		s.Position = Position{FormedIn(s.Cluster), core.Term(last.Header.Term), Ref{last.Header.Height, last.Hash()}}
+	}
+	switch end := s.Position.Tip; {
+	case end.Height < promised:
+		s.Problems = append(s.Problems, fmt.Sprintf("blocks %d to %d are corrupt or missing", end.Height+1, promised))
+	case s.Intent == nil:
+		s.Position.Synced = max(s.Position.Synced, core.Term(synced))
+	case s.Intent.Position.Tip == end:
+		s.Position = s.Intent.Position
+	}
+	s.Term = max(s.Term, s.Position.Synced, core.Term(synced))
+}
+
+// describe completes s with this node's identity, the peer addresses from its config file, and the reason why it may
+// not run, if any.
+func (c *Config) describe(s *NodeStatus) {
+	s.Node = c.self()
+	s.Waiting = s.idle()
+	for _, p := range c.Peer.Peers {
+		s.Addresses = union(s.Addresses, []string{p.Addr})
+	}
+}
+
+// peerAddrs returns the peer addresses of the nodes that are not removed.
+func peerAddrs(members cluster.StoredPeers) (addrs []string) {
+	for _, x := range members.Peers {
+		if !x.Removed {
+			addrs = append(addrs, x.Peer)
+		}
+	}
+	return addrs
+}
+
+// union returns the sorted, deduplicated strings from all of the lists.
+func union(lists ...[]string) []string {
+	all := slices.Concat(lists...)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// has reports whether r is the node's latest final block, or one of the non-final blocks above it.
+func (s *NodeStatus) has(r Ref) bool {
+	if r.Height <= s.Final.Height {
+		return r == s.Final
+	}
+	i := r.Height - s.Final.Height - 1
+	return i < block.Height(len(s.Tail)) && s.Tail[i] == r.Hash
+}
+
+// best returns the node whose chain a recovery should continue from: the node with the highest Position among those
+// that hold the latest final block (PROTOCOL F2). Ties are broken in favor of the node that retains the most old
+// blocks, to which a shorter chain can link, then the node with the highest final block, and then the first node.
+func best(all []*NodeStatus) *NodeStatus {
+	newest := slices.MaxFunc(all, func(a, b *NodeStatus) int { return cmp.Compare(a.Final.Height, b.Final.Height) })
+	holders := slices.DeleteFunc(slices.Clone(all), func(s *NodeStatus) bool { return !s.has(newest.Final) })
+	return slices.MaxFunc(holders, func(a, b *NodeStatus) int {
+		return cmp.Or(a.Position.compare(b.Position), cmp.Compare(max(b.Base, 1), max(a.Base, 1)),
+			cmp.Compare(a.Final.Height, b.Final.Height))
+	})
+}
+
+// pageBytes is the size at which readBlocks stops adding blocks to a response. A response may exceed it by one block.
+const pageBytes = 4 << 20
+
+// readBlocks returns the stored blocks with heights in [from, to], stopping early once they add up to pageBytes. It
+// returns no blocks if the directory does not contain the block at height from.
+func readBlocks(f directory, from, to block.Height) (blocks []*block.Block, err error) {
+	for h, size := from, 0; h <= to && size < pageBytes; h++ {
+		b, err := f.Block(h)
+		if errors.Is(err, blockstore.ErrNotFound) && !blockstore.IsDamage(err) || errors.Is(err, blockstore.ErrPruned) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		blocks = append(blocks, b)
+		size += b.Size()
+	}
+	return blocks, nil
+}

@@ -1,0 +1,156 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
+)
+
+// This file discovers the other nodes on behalf of Start, and decides whether their cluster is really gone (PROTOCOL
+// F1).
+
+// listenFor is how long Start waits to be contacted by nodes that it does not know. A node without a leader contacts
+// all known addresses once per watchEvery, but its previous attempt may still be waiting to connect.
+const listenFor = 2*watchEvery + dialTimeout
+
+// maxCallers limits how many nodes Start discovers from incoming requests, because an attacker with a processor key
+// can invent any number of nodes.
+const maxCallers = 64
+
+// callers collects the nodes that contact this node while Start is listening. It does not send them a status: a node
+// that is running Start must appear unresponsive, so that two concurrent recoveries both refuse to proceed.
+type callers struct {
+	agent *Agent
+	// provenOnly ignores callers that present a root-key grant but no valid processor key. Anyone can replay a grant,
+	// so the operator needs this option to stop an outsider from blocking the recovery.
+	provenOnly bool
+
+	mu    sync.Mutex
+	nodes cluster.StoredPeers // only the IDs and peer addresses are set
+}
+
+// ServeConn implements peer.ConnServer.
+func (c *callers) ServeConn(_ context.Context, conn net.Conn, secret block.Key) {
+	proven := c.agent.client.proves(secret)
+	from := io.LimitReader(conn, maxBriefBytes)
+	if proven {
+		from = conn
+	}
+	var q request
+	if readMessage(from, &q) != nil {
+		return
+	}
+	// A node that has accepted a later root-key grant may no longer share a processor key with this node, so accept
+	// the grant as proof instead.
+	if s := q.Status; s != nil && (proven || !c.provenOnly && c.agent.outranks(s)) {
+		c.add(s.Node)
+	}
+	// if this fails, the client reports the missing response
+	_ = writeMessage(conn, answer{Error: "`recover start` is running on that node"})
+}
+
+func (c *callers) add(n Node) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, known := c.nodes.Find(n.ID)
+	if !known && len(c.nodes.Peers) < maxCallers && max(len(n.ID), len(n.PeerAddr)) <= peerapi.MaxAddrBytes {
+		c.nodes.Peers = append(c.nodes.Peers, cluster.StoredPeer{ID: n.ID, Peer: n.PeerAddr})
+	}
+}
+
+// awaitCallers listens on the peer port for a few seconds, and returns the nodes that contact it. They may have become
+// members while this node was down, and may hold the latest blocks.
+func (a *Agent) awaitCallers(ctx context.Context, o *Options) (cluster.StoredPeers, error) {
+	found := &callers{agent: a, provenOnly: o.Force.Listener}
+	cfg := a.cfg.Peer
+	cfg.Peers = []peer.Peer{cfg.Self()}
+	cfg.Shared = a.client.protocol.ServedBy(found)
+	link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop()) //nolint:contextcheck // it runs until Close
+	if err != nil {
+		return cluster.StoredPeers{}, fmt.Errorf("peer link: %w", err)
+	}
+	link.Start()
+	wait.Sleep(ctx, listenFor)
+	err = link.Close()
+	found.mu.Lock()
+	defer found.mu.Unlock()
+	return found.nodes, err
+}
+
+// statusesOf returns the full statuses in replies, skipping failed requests and brief statuses.
+func statusesOf(replies []Reply) (all []*NodeStatus) {
+	for _, r := range replies {
+		if r.Status != nil {
+			all = append(all, r.Status)
+		}
+	}
+	return all
+}
+
+const (
+	// stepDownTimeouts is the number of election timeouts after which nodes that have lost their majority no longer
+	// report a leader.
+	stepDownTimeouts = 8
+	// askEvery is the interval at which awaitStepDown polls the nodes.
+	askEvery = 250 * time.Millisecond
+)
+
+// awaitStepDown polls all nodes until none of them reports a leader, or until a leader without a majority would have
+// stepped down, and returns the last replies. The wait is needed because survivors keep reporting their leader for a
+// moment after the majority is lost.
+func (a *Agent) awaitStepDown(ctx context.Context, own *NodeStatus) []Reply {
+	end := time.Now().Add(stepDownTimeouts * a.cfg.MinElection)
+	for {
+		late := time.Now().After(end)
+		replies := a.client.askAll(ctx, own)
+		led := slices.ContainsFunc(replies, func(r Reply) bool { return r.heard() != nil && r.heard().Leader != "" })
+		if late || !led || !wait.Sleep(ctx, askEvery) {
+			return replies
+		}
+	}
+}
+
+// refuseLiving returns ErrRefused if the replies show that another cluster may still commit blocks (PROTOCOL F1).
+func (a *Agent) refuseLiving(replies []Reply, o *Options) error {
+	clusters := map[block.Hash][]*NodeStatus{}
+	for _, r := range replies {
+		if s := r.heard(); s != nil && s.Leader != "" && (!s.unproven || a.outranks(s)) {
+			return fmt.Errorf("%w: %.64q at %s belongs to a cluster that has a leader, %.64q; a node with an empty "+
+				"data directory joins that cluster by itself", ErrRefused, s.ID, r.Addr, s.Leader)
+		}
+		if s := r.Status; s != nil {
+			clusters[s.Cluster] = append(clusters[s.Cluster], s)
+		}
+	}
+	// The other nodes keep running during the recovery, so a majority of voters could elect a leader right after
+	// responding that they have none.
+	mayVote := func(s *NodeStatus) bool { return !s.Halted && len(s.Problems) == 0 }
+	for _, r := range replies {
+		switch s := r.Status; {
+		case s != nil && majority(clusters[s.Cluster], mayVote):
+			return fmt.Errorf("%w: %.64q at %s belongs to a cluster in which a majority of the voters is running, so "+
+				"it can elect a leader without this node: run `status` there", ErrRefused, s.ID, r.Addr)
+		case s != nil || !r.Listens || o.Force.Listener:
+		case r.brief == nil:
+			return fmt.Errorf("%w: something listens at %s but does not respond (%s): it may be a paused node; stop "+
+				"it, or use `--force listener` if it is not a node of this chain", ErrRefused, r.Addr, r.Error)
+		case !slices.Contains(o.Lost, r.brief.ID):
+			return fmt.Errorf("%w: %.64q at %s does not show its chain, because %s; if it has no data, you can list "+
+				"it in --lost instead, and add it afterwards with `member add`",
+				ErrRefused, r.brief.ID, r.Addr, r.Error)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,200 @@
+package judge_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
+	"github.com/baton-ha/baton/node/internal/sim/checker/histories"
+	"github.com/baton-ha/baton/node/internal/sim/load"
+)
+
+// scene is a chain along with a correct client history for it. Each block contains one payment from the first account
+// to the second.
+type scene struct {
+	accounts []load.Account
+	fund     map[string]uint64
+	chain    *judge.Chain
+	ops      []load.Op
+}
+
+func newScene() *scene {
+	s := &scene{fund: map[string]uint64{}, chain: judge.NewChain()}
+	for _, name := range []string{"aaaaaaaa", "bbbbbbbb"} {
+		s.accounts = append(s.accounts, load.Account{Pub: name})
+		s.fund[name] = load.StartBalance
+	}
+	return s
+}
+
+// pay adds a block with a payment of 1 from account 0 to account 1. The client sent it at time call and received the
+// response at time end.
+func (s *scene) pay(call, end time.Duration) *load.Op {
+	r := s.chain.Pay(s.accounts[0].Pub, s.accounts[1].Pub)
+	s.ops = append(s.ops, load.Op{
+		Kind: load.Transfer, To: 1, Amount: 1, Nonce: uint64(r.Height - 1), Hash: r.Hash, Call: call, Return: end,
+		Outcome: load.Done, Receipt: r,
+	})
+	return &s.ops[len(s.ops)-1]
+}
+
+// read adds a read of account 1 at a height.
+func (s *scene) read(call, end time.Duration, height uint64) *load.Op {
+	s.ops = append(s.ops, load.Op{
+		Client: 9, Kind: load.Read, Account: 1, Call: call, Return: end, Outcome: load.Done,
+		GotBalance: load.StartBalance + height, GotHeight: height,
+	})
+	return &s.ops[len(s.ops)-1]
+}
+
+func (s *scene) verdicts() map[string]*judge.Verdict {
+	return map[string]*judge.Verdict{
+		"receipts":  s.chain.CheckReceipts(s.ops, nil),
+		"witness":   s.chain.CheckOrder(s.ops, s.accounts, s.fund),
+		"porcupine": histories.CheckLinearizable(s.ops, 1, 2, s.chain, 10*time.Second),
+	}
+}
+
+// caught requires that the named checks fail and all others pass.
+func (s *scene) caught(t *testing.T, want ...string) {
+	t.Helper()
+	for name, v := range s.verdicts() {
+		failed := v.Result == judge.Fail
+		if failed != strings.Contains(strings.Join(want, " "), name) || v.Result == judge.Incomplete {
+			t.Errorf("%s: %s %q", name, v.Result, v.Violations)
+		}
+	}
+}
+
+func TestAnHonestHistoryPasses(t *testing.T) {
+	s := newScene()
+	s.pay(0, 10)
+	s.read(12, 20, 1)
+	s.pay(15, 40)
+	s.read(16, 18, 1)
+	s.read(41, 45, 2)
+	s.caught(t)
+}
+
+func TestALostPaymentIsFound(t *testing.T) {
+	s := newScene()
+	s.pay(0, 10)
+	s.chain = judge.NewChain()
+	s.caught(t, "receipts")
+}
+
+// receiptNode is a node that serves only receipts.
+type receiptNode struct {
+	judge.Reader
+	receipts map[block.Hash]client.Receipt
+}
+
+func (n receiptNode) Receipt(_ context.Context, hash block.Hash) (client.Receipt, error) {
+	if r, found := n.receipts[hash]; found {
+		return r, nil
+	}
+	return client.Receipt{}, errors.New("not found")
+}
+
+func TestALostOldestReceiptIsFound(t *testing.T) {
+	s := newScene()
+	node := receiptNode{receipts: map[block.Hash]client.Receipt{}}
+	for range 100 {
+		op := s.pay(0, 10)
+		op.Receipt.Events = `[{"type":"transfer"}]`
+		node.receipts[op.Hash] = op.Receipt
+	}
+	first := s.ops[0].Receipt
+	slices.Reverse(s.ops)
+	check := func(want judge.Result) {
+		t.Helper()
+		if v := judge.CheckOldestReceipts(t.Context(), s.ops, []judge.Source{{Client: node}}); v.Result != want {
+			t.Errorf("got %+v, want %s", v, want)
+		}
+	}
+	check(judge.Pass)
+	first.Events = ""
+	node.receipts[first.Hash] = first
+	check(judge.Fail)
+	delete(node.receipts, first.Hash)
+	check(judge.Fail)
+}
+
+func TestAMovedPaymentIsFound(t *testing.T) {
+	s := newScene()
+	s.pay(0, 10).Receipt.BlockHash = block.Hash{1}
+	s.caught(t, "receipts")
+}
+
+func TestARejectedPaymentInTheChainIsFound(t *testing.T) {
+	s := newScene()
+	s.pay(0, 10).Outcome = load.Rejected
+	s.caught(t, "receipts")
+}
+
+// A rejected payment that is submitted again may be executed.
+func TestARejectedPaymentMayBeSubmittedAgain(t *testing.T) {
+	s := newScene()
+	op := *s.pay(30, 40)
+	op.Call = 0
+	op.Return = 20
+	op.Outcome = load.Rejected
+	s.ops = append(s.ops, op)
+	s.caught(t)
+	s.ops[1].Call = 50
+	s.ops[1].Return = 60
+	s.caught(t, "receipts")
+}
+
+func TestAStrangerIsFound(t *testing.T) {
+	s := newScene()
+	s.pay(0, 10)
+	s.ops = nil
+	s.caught(t, "receipts")
+}
+
+func TestAStaleReadIsFound(t *testing.T) {
+	s := newScene()
+	s.pay(0, 10)
+	s.read(11, 20, 0)
+	s.caught(t, "witness", "porcupine")
+}
+
+func TestReadsThatGoBackAreFound(t *testing.T) {
+	s := newScene()
+	s.pay(0, 100)
+	s.read(11, 20, 1)
+	s.read(21, 30, 0)
+	s.caught(t, "witness", "porcupine")
+}
+
+func TestAReadOfAnotherStateIsFound(t *testing.T) {
+	s := newScene()
+	s.pay(0, 10)
+	s.read(20, 30, 1).GotBalance++
+	s.caught(t, "witness", "porcupine")
+}
+
+func TestOrderAgainstRealTimeIsFound(t *testing.T) {
+	s := newScene()
+	s.pay(50, 60)
+	s.pay(0, 10)
+	s.caught(t, "witness", "porcupine")
+}
+
+// A payment with an unknown outcome may or may not have taken effect.
+func TestAPaymentWithoutAnAnswer(t *testing.T) {
+	s := newScene()
+	s.pay(0, 10)
+	op := s.pay(20, 90)
+	op.Outcome = load.Unknown
+	s.read(30, 40, 1)
+	s.read(50, 60, 2)
+	s.caught(t)
+}

@@ -1,0 +1,86 @@
+package sim
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/submit"
+)
+
+// TestClientsLeaveCutOffNode partitions a node from the cluster while its clients can still reach it. The node must
+// neither accept payments nor deny that a payment is final, because polling clients would then never move to a healthy
+// node.
+func TestClientsLeaveCutOffNode(t *testing.T) {
+	inClientLab(t, 1, ms, nil, func(s *clientLab) {
+		for _, victim := range []*machine{s.leader(), s.replicas[0]} {
+			s.await(time.Minute, "a healthy cluster", s.settled())
+			s.cutFromCluster(victim, true)
+			<-time.After(3 * time.Second) // let the node notice that it has no leader
+			s.checkCutOffNode(victim)
+			s.cutFromCluster(victim, false)
+		}
+		s.await(time.Minute, "a healthy cluster", s.settled())
+		// Give a discarded payment time to execute by mistake, so that the final balance check would catch it.
+		<-time.After(time.Second)
+	})
+}
+
+func (s *clientLab) cutFromCluster(victim *machine, cut bool) {
+	for _, m := range s.all() {
+		if m != victim {
+			s.connect(victim.id, m.id, func(r *simulated.Route) { r.Cut = cut })
+		}
+	}
+}
+
+// newPayment returns the first payment of an unused account.
+func (s *clientLab) newPayment() *block.Tx {
+	tx, err := client.BuildTransfer(client.Chain{ID: chainID}, (<-s.payers).key, 0,
+		client.Transfer{To: s.receiver, Amount: "1"})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return tx
+}
+
+func (s *clientLab) checkCutOffNode(victim *machine) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	u := s.newUser(append([]*machine{victim}, s.besides(victim)...), 0)
+	defer u.Close()
+	victimURL := u.URLs()[0]
+
+	tx := s.newPayment()
+	if _, err := u.SubmitAsync(ctx, tx); err != nil {
+		s.t.Fatal(err)
+	}
+	s.paid.Add(1)
+	<-time.After(time.Second)
+	u.Prefer(victimURL)
+	receipt, err := u.Receipt(ctx, tx.Hash())
+	if err != nil {
+		s.t.Fatalf("receipt, starting at %s: %v", victim.id, err)
+	}
+	u.Prefer(victimURL)
+	if _, err := u.Block(ctx, receipt.Height); err != nil {
+		s.t.Errorf("block, starting at %s: %v", victim.id, err)
+	}
+	u.Prefer(victimURL)
+	if blocks, err := u.Blocks(ctx, receipt.Height, 1); len(blocks) != 1 {
+		s.t.Errorf("range, starting at %s: %d blocks, error %v", victim.id, len(blocks), err)
+	}
+
+	// A client that knows only this node gets no_leader after five seconds.
+	alone := s.newUser([]*machine{victim}, 0)
+	defer alone.Close()
+	short, cancelShort := context.WithTimeout(ctx, submit.NoLeaderAfter+100*ms)
+	defer cancelShort()
+	if _, err := alone.SubmitAsync(short, s.newPayment()); !client.IsCode(err, api.CodeNoLeader) {
+		s.t.Errorf("%s: got %v, want no_leader", victim.id, err)
+	}
+}

@@ -1,0 +1,55 @@
+package bridge
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
+)
+
+// TestMain lets the test binary run as baton, for the tests that start nodes.
+func TestMain(m *testing.M) {
+	const asBaton = "TEST_AS_BATON"
+	if os.Getenv(asBaton) != "" {
+		command.Main("baton", []command.Module{Module{}}, chain.Ledger{})
+	}
+	if err := os.Setenv(asBaton, "1"); err != nil {
+		panic(err)
+	}
+	m.Run()
+}
+
+func batonProgram() *command.Program {
+	return command.New("baton", []command.Module{Module{}}, chain.Ledger{})
+}
+
+func good(t *testing.T, args ...string) string {
+	t.Helper()
+	return clitest.Good(t, batonProgram(), args...)
+}
+
+func refused(t *testing.T, args ...string) string {
+	t.Helper()
+	return clitest.Refused(t, batonProgram(), args...)
+}
+
+// cluster initializes a new cluster and returns its directory.
+func cluster(t *testing.T, args ...string) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "cluster")
+	good(t, append([]string{"init", "--out", dir}, args...)...)
+	return dir
+}
+
+// fundedKey writes a key file for an account that holds Ether on a devchain, and returns its path.
+func fundedKey(t *testing.T, n int) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "key.json")
+	noError(t, config.WriteSecretFile(path, config.EncodeWalletKey(devchain.Key(n))))
+	return path
+}

@@ -1,0 +1,71 @@
+// Package bridge is the CLI module for Ethereum bridges. It registers the "bridges" section of the genesis file,
+// attaches the bridge roles to a node, and adds the `bridge` and `tx withdraw` commands. The bridge is experimental,
+// and may change in any release.
+package bridge
+
+import (
+	"github.com/rs/zerolog"
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/modules/bridge"
+	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+)
+
+// Module is the bridge module. Pass it to [command.Main].
+type Module struct{}
+
+var (
+	_ interface {
+		command.Commands
+		command.TxCommands
+		command.ChainModule
+		command.NodeModule
+	} = Module{}
+	_, _ bridge.Node = (*node.Node)(nil), (*node.Replica)(nil)
+)
+
+// Name implements [command.Module].
+func (Module) Name() string { return "bridge" }
+
+// Chain implements [command.ChainModule].
+func (Module) Chain() chain.Module { return ledger.Module{} }
+
+// Commands implements [command.Commands].
+func (Module) Commands(p *command.Program) []*cobra.Command {
+	return []*cobra.Command{newBridgeCmd(p)}
+}
+
+// TxCommands implements [command.TxCommands].
+func (Module) TxCommands(p *command.Program) []*cobra.Command {
+	return []*cobra.Command{newTxWithdrawCmd(p)}
+}
+
+// Attach adds the bridge API to a node, along with the roles for which the node has keys.
+func (Module) Attach(_ *command.Program, files *config.Node, n command.Node, log zerolog.Logger) error {
+	cfg := bridge.ServiceConfig{
+		Logger: log, Processor: files.BridgeKey, Listener: files.ListenerKey, Approver: files.ApproverKey,
+	}
+	if files.SubmitterKey != nil {
+		cfg.Submitter = new(files.SubmitterKey.Address())
+	}
+	for _, b := range files.Config.Bridges {
+		providers := &evm.Config{
+			URLs: b.RPC, Chain: files.Genesis.ChainID, Finality: b.Finality, Key: files.SubmitterKey,
+			MaxFeeGwei: uint64(b.MaxFeeGwei), Patience: b.Patience.Std(),
+		}
+		cfg.Links = append(cfg.Links, bridge.Link{
+			Name: b.Name, Providers: providers, Poll: b.Poll.Std(), Rank: b.Rank, Patience: b.Patience.Std(),
+		})
+	}
+	return bridge.Attach(n.(bridge.Node), cfg)
+}
+
+// loadGenesis reads a genesis file that may have bridges.
+func loadGenesis(path string) (*chain.Genesis, error) {
+	return config.Program{Modules: []chain.Module{ledger.Module{}}}.LoadGenesis(path)
+}
