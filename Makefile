@@ -114,7 +114,7 @@ lab: ## start a cluster on three local lab machines with systemd, to rehearse op
 
 mutation-test: mutants ## disable protocol rules one at a time, and check that the tests notice (FAULTS=<packages>)
 	@$(GOTEST) $(MUTANTS) -run Mutation $(FAULTS)
-	@cd cmd/validator && $(GOTEST) -run Mutation ./signstate
+	@cd cmd/validator && $(GOTEST) -run Mutation ./internal/signstate
 
 # .ci/run runs sim-test at the lowest priority, so its tests must not depend on real time, and may take much longer.
 SIMPKGS := ./node/internal/sim/protocol ./raftify/raftifytest ./raftify/internal/explore
@@ -142,7 +142,7 @@ prove: ## check the proof of the specification, and replay simulated runs agains
 		-run '^TestRecordMutants$$/^02_reconfigured_twice' -record '$(PROOF)/mutants'
 	node scripts/proof/replay.js --shortest 10 --mutant '$(PROOF)/mutants/02_reconfigured_twice.json' '$(PROOF)/seeds'
 
-MODULES = $(filter-out scripts/lint/,$(dir $(wildcard cmd/*/go.mod scripts/*/go.mod node/modules/*/*/go.mod)))
+MODULES = $(filter-out scripts/lint/,$(dir $(wildcard cmd/*/go.mod scripts/*/go.mod node/internal/modules/*/*/go.mod)))
 vet: ## run go vet on the nested Go modules
 	for module in $(MODULES); do $(GO) -C $$module vet ./...; done
 
@@ -212,7 +212,7 @@ picture: build ## regenerate node/docs/failover.png, the status page screenshot;
 
 compat: ## record new HTTP API, config and Go names, and the validator's state format, for the compatibility tests
 	$(GO) test -count=1 ./scripts/compat -update
-	$(GO) -C cmd/validator test -count=1 -run '^TestSignStateIsKept$$' ./signstate -update
+	$(GO) -C cmd/validator test -count=1 -run '^TestSignStateIsKept$$' ./internal/signstate -update
 
 fixture: ## record a data directory for the compatibility tests, after changing the on-disk format
 	$(GO) test -count=1 -run '^TestOldDirs$$' -v ./node/apptest -fixture

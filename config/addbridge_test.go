@@ -10,8 +10,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client/keyfile"
-	"github.com/baton-ha/baton/node/internal/modules/bridge"
-	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -20,19 +18,19 @@ func bridgeOptions(dir string) BridgeOptions {
 	return BridgeOptions{
 		Dir:  dir,
 		Link: Bridge{RPC: []string{"http://127.0.0.1:8545"}},
-		Bridge: &bridge.Deployment{
+		Bridge: &fakeBridge{
 			Bridge: ledger.Config{
 				Name: "eth", ChainID: 7, PayGas: 300_000,
 				Assets: []ledger.Asset{{Asset: "ETH", MinWithdraw: chain.NewAmount(1)}},
 			},
-			Create: func(ledger.Sets) (evm.Deployment, error) {
-				return evm.Deployment{Contract: ethsig.Address{9}, Block: 12}, nil
+			Create: func(ledger.Sets) (fakeContract, error) {
+				return fakeContract{Contract: ethsig.Address{9}, Block: 12}, nil
 			},
 		},
 	}
 }
 
-func deployment(o *BridgeOptions) *bridge.Deployment { return o.Bridge.(*bridge.Deployment) }
+func deployment(o *BridgeOptions) *fakeBridge { return o.Bridge.(*fakeBridge) }
 
 func bridgeCluster(t *testing.T) string {
 	t.Helper()
@@ -47,10 +45,10 @@ func TestAddBridge(t *testing.T) {
 	opts := bridgeOptions(dir)
 	var sets ledger.Sets
 	contract := ethsig.Address{8}
-	deployment(&opts).Create = func(s ledger.Sets) (evm.Deployment, error) {
+	deployment(&opts).Create = func(s ledger.Sets) (fakeContract, error) {
 		sets = s
 		contract[0]++
-		return evm.Deployment{Contract: contract, Block: 12}, nil
+		return fakeContract{Contract: contract, Block: 12}, nil
 	}
 	res, err := baton.AddBridge(opts)
 	if err != nil {
@@ -158,9 +156,9 @@ func TestAddBridgeRefuses(t *testing.T) {
 		"no such directory": {func(o *BridgeOptions) { o.Dir = t.TempDir() }, "genesis"},
 	} {
 		opts := bridgeOptions(dir)
-		deployment(&opts).Create = func(ledger.Sets) (evm.Deployment, error) {
+		deployment(&opts).Create = func(ledger.Sets) (fakeContract, error) {
 			t.Errorf("%s: a contract was created", name)
-			return evm.Deployment{}, nil
+			return fakeContract{}, nil
 		}
 		c.change(&opts)
 		if _, err := baton.AddBridge(opts); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -168,8 +166,8 @@ func TestAddBridgeRefuses(t *testing.T) {
 		}
 	}
 	opts := bridgeOptions(dir)
-	deployment(&opts).Create = func(ledger.Sets) (evm.Deployment, error) {
-		return evm.Deployment{}, errors.New("no gas")
+	deployment(&opts).Create = func(ledger.Sets) (fakeContract, error) {
+		return fakeContract{}, errors.New("no gas")
 	}
 	if _, err := baton.AddBridge(opts); err == nil || !strings.Contains(err.Error(), "no gas") {
 		t.Errorf("without gas: %v", err)

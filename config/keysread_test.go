@@ -29,7 +29,7 @@ const (
 
 // A key that is parsed, validated and documented, but never read, silently does nothing. This test type-checks the
 // program, and requires that each key is read by code outside the packages config and settings, or by a function that
-// such code calls, such as NodeConfig.
+// such code calls.
 func TestEveryKeyIsRead(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
@@ -42,7 +42,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 	for key, field := range program.keyFields("", reflect.TypeFor[Config]()) {
 		switch exempt := slices.Contains(withoutEffect, key); {
 		case !read[field] && !exempt:
-			t.Errorf("the key %s has no effect, because nothing reads it: pass it to the node in NodeConfig, "+
+			t.Errorf("the key %s has no effect, because nothing reads it: pass it to the node in node.NewConfig, "+
 				"or use it in a command or a module", key)
 		case read[field] && exempt:
 			t.Errorf("the key %s is read: remove it from withoutEffect", key)

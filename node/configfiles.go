@@ -1,20 +1,20 @@
-package config
+package node
 
 import (
 	"encoding/json"
 
-	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// NodeConfig converts a node's validated files into a [node.Config]. The caller must still set the logger and the
+// NewConfig converts a node's validated files into a [Config]. The caller must still set the logger and the
 // application.
 //
 // The sections defined in package settings are copied whole. Any other config key must be copied explicitly here, or
 // it has no effect on the node.
-func NodeConfig(files *Node) node.Config {
+func NewConfig(files *config.Node) Config {
 	c, paths := files.Config, files.Config.Paths()
-	cfg := node.DefaultConfig()
+	cfg := DefaultConfig()
 	cfg.ID = c.ID
 	cfg.DataDir = paths.DataDir
 	cfg.MetaDir = paths.MetaDir
@@ -24,7 +24,7 @@ func NodeConfig(files *Node) node.Config {
 	cfg.UpgradeTo = c.Upgrade.To
 	cfg.BackedUp = c.Backup.To != ""
 	cfg.BackupRecipient = c.Backup.Recipient
-	cfg.LeadLast = c.Lead == LeadLast
+	cfg.LeadLast = c.Lead == config.LeadLast
 	cfg.AppSection, cfg.AppKey = json.RawMessage(c.App), files.AppKey
 	cfg.Sections = c.Sections()
 	cfg.API.Certificate = files.TLS
@@ -49,11 +49,11 @@ func NodeConfig(files *Node) node.Config {
 	cfg.Peer.Key = files.NodeKey
 	cfg.Peer.QueueFrames = c.Limits.PeerQueue
 	for _, p := range c.Peer.Peers {
-		key, _ := ParsePublicKey(p.PublicKey)
+		key, _ := config.ParsePublicKey(p.PublicKey)
 		if p.ID == c.ID && c.Peer.Advertise != "" {
 			p.Addr = c.Peer.Advertise
 		}
-		cfg.Peer.Peers = append(cfg.Peer.Peers, node.Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
+		cfg.Peer.Peers = append(cfg.Peer.Peers, Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
 	}
 	return cfg
 }

@@ -25,8 +25,9 @@ func TestImportsRunDownwards(t *testing.T) {
 	if depth["node/internal/consensus/replication"] == 0 {
 		t.Fatal("ARCHITECTURE.md has no layers")
 	}
-	for path := range strings.FieldsSeq(goTool(t, "list", "./internal/...", "./admin/...")) {
-		if _, ok := depth[strings.TrimPrefix(path, "github.com/baton-ha/baton/")]; !ok {
+	notComponent := regexp.MustCompile(`/internal/(cli|e2e|launch|modules|sim|storetest)\b`)
+	for path := range strings.FieldsSeq(goTool(t, "list", "./internal/...")) {
+		if _, ok := depth[strings.TrimPrefix(path, "github.com/baton-ha/baton/")]; !ok && !notComponent.MatchString(path) {
 			t.Errorf("%s is in no layer of ARCHITECTURE.md", path)
 		}
 	}
@@ -53,12 +54,12 @@ func goTool(t *testing.T, args ...string) string {
 }
 
 // TestNodeImportsNoModule verifies that no package under node depends on an optional module, except the modules
-// themselves, sim and apptest.
+// themselves, cli and the test support.
 func TestNodeImportsNoModule(t *testing.T) {
-	exempt := regexp.MustCompile(`/node/(modules|sim|apptest)\b`)
+	exempt := regexp.MustCompile(`/node/(cli$|(internal/)?modules|internal/(sim|launch)|apptest)\b`)
 	for line := range strings.Lines(goTool(t, "list", "-f", `{{.ImportPath}} {{.Deps}}`, "./...", "../config")) {
 		pkg, deps, _ := strings.Cut(line, " ")
-		if !exempt.MatchString(pkg) && strings.Contains(deps, "/node/modules/") {
+		if !exempt.MatchString(pkg) && strings.Contains(deps, "/modules/") {
 			t.Errorf("%s imports a module", pkg)
 		}
 	}

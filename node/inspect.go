@@ -172,7 +172,7 @@ func (c *Config) InspectPeers(ctx context.Context, topic api.Topic) ([]api.Inspe
 	cfg := c.Peer
 	// Make sure that the node really is stopped. Connecting with its key would displace its own connections.
 	for _, addr := range slices.Compact([]string{cfg.Listen, cfg.Self().Addr}) {
-		if conn, err := reachable.Dial(ctx, new(net.Dialer).DialContext, "tcp", addr, time.Second); err == nil {
+		if conn, err := netutil.Dial(ctx, new(net.Dialer).DialContext, "tcp", addr, time.Second); err == nil {
 			return nil, errors.Join(fmt.Errorf("a process is listening on %s, but there is no admin socket in %s: %s "+
 				"is still starting, or is running with a different data directory or on another machine", addr,
 				c.DataDir, cfg.ID), conn.Close())

@@ -107,7 +107,7 @@ func (c *cluster) open(id string) (*Node, error) {
 		ChangeRegister: func(_, request []byte) ([]byte, error) { return request, nil },
 	}
 	return open(filepath.Join(c.dir, id), opt, driver.Options{
-		Clock: c, Net: reachable.System{}, // setting Net keeps the driver from using kernel timers
+		Clock: c, Net: netutil.System{}, // setting Net keeps the driver from using kernel timers
 		Transport: func(deliver func(core.Message)) (driver.Transport, error) {
 			c.mu.Lock()
 			defer c.mu.Unlock()

@@ -103,7 +103,7 @@ func (a nodeAddress) dial(ctx context.Context, identity ed25519.PrivateKey) (net
 		}
 		return link, err
 	}
-	link, err := reachable.Dial(ctx, new(net.Dialer).DialContext, schemeTCP, a.endpoint, dialTimeout)
+	link, err := netutil.Dial(ctx, new(net.Dialer).DialContext, schemeTCP, a.endpoint, dialTimeout)
 	if err != nil {
 		return nil, err
 	}

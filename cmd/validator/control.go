@@ -171,7 +171,7 @@ func listen(ctx context.Context, wg *sync.WaitGroup, network, address string, h 
 	var l net.Listener
 	var err error
 	if network == "tcp" {
-		l, err = reachable.Hosts{}.Listen(ctx, new(net.ListenConfig), address)
+		l, err = netutil.Hosts{}.Listen(ctx, new(net.ListenConfig), address)
 	} else {
 		l, err = new(net.ListenConfig).Listen(ctx, network, address)
 	}

@@ -170,7 +170,7 @@ func NewHTTP(dial func(ctx context.Context, network, address string) (net.Conn, 
 		Transport: &http.Transport{
 			DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 				// The dial needs its own timeout, because the transport keeps dialing after the request has ended.
-				return reachable.Dial(ctx, dial, network, address, dialTimeout)
+				return netutil.Dial(ctx, dial, network, address, dialTimeout)
 			},
 			TLSHandshakeTimeout:   5 * time.Second,
 			ExpectContinueTimeout: time.Second,

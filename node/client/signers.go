@@ -94,7 +94,7 @@ func (c *Client) askForKeys(ctx context.Context, genesis block.Hash) (lists []bl
 	var requests sync.WaitGroup
 	for i, url := range c.urls {
 		requests.Go(func() {
-			ctx, cancel := reachable.WithTimeout(ctx, keysTimeout)
+			ctx, cancel := netutil.WithTimeout(ctx, keysTimeout)
 			defer cancel()
 			errs[i] = c.do(ctx, http.MethodGet, url+"/v1/keys", nil, keysBytes, &answers[i])
 		})

@@ -131,7 +131,7 @@ func (g *gossip) configured(id core.NodeID) netip.AddrPort {
 
 // ownAddr resolves host, which is a name for this node, to an IP address that other nodes can reach.
 func (g *gossip) ownAddr(cfg *Config, host string) (netip.Addr, error) {
-	hosts := reachable.Hosts{Self: cfg.addr()}
+	hosts := netutil.Hosts{Self: cfg.addr()}
 	for _, p := range cfg.peers() {
 		hosts.Others = append(hosts.Others, p.Addr)
 	}
@@ -190,7 +190,7 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 	mc.PushPullInterval = time.Minute
 	mc.DeadNodeReclaimTime = time.Second // allow a node to return with a different address
 	if network == nil {
-		network = reachable.System{Source: bind}
+		network = netutil.System{Source: bind}
 	}
 	if err := g.listen(network, netip.AddrPortFrom(bind.Unmap(), uint16(cfg.BindPort)), mc.Logger); err != nil {
 		return nil, err

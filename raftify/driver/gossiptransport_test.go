@@ -23,7 +23,7 @@ import (
 // wiretap is a Network that records every datagram that is sent, and both directions of every connection that is
 // dialled.
 type wiretap struct {
-	reachable.System
+	netutil.System
 
 	mu        sync.Mutex
 	datagrams map[int][][]byte // by destination port

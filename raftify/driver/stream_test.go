@@ -265,7 +265,7 @@ func TestLongMessagesOverlap(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	g := &gossip{
 		ctx: ctx, count: &counters{},
-		sockets: &gossipTransport{network: reachable.System{}, sessions: a}, long: map[core.NodeID]chan outgoing{},
+		sockets: &gossipTransport{network: netutil.System{}, sessions: a}, long: map[core.NodeID]chan outgoing{},
 	}
 	defer g.wg.Wait()
 	defer cancel()

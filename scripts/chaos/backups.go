@@ -51,8 +51,8 @@ func (b *backups) runTimers(ctx context.Context) {
 
 // checkTimers checks that the scheduled backups kept up with a chain of height tip. The restore test cannot show this,
 // because saveLast makes up for any missed backups.
-func (b *backups) checkTimers(tip client.Height) *judge.Verdict {
-	v := judge.NewVerdict("scheduled backups continue during faults", "F7")
+func (b *backups) checkTimers(tip client.Height) *checker.Verdict {
+	v := checker.NewVerdict("scheduled backups continue during faults", "F7")
 	saved := b.store.HighestState()
 	if saved < tip/2 {
 		v.Fail("the latest saved state is at height %d, but the chain is at %d", saved, tip)
@@ -76,9 +76,9 @@ func (b *backups) saveLast(ctx context.Context) error {
 
 // checkRestore restores the last backup onto empty disks, and compares each restored node with the chain. The old nodes
 // must be stopped. If the check fails, the data directories are copied to the directory keep.
-func (b *backups) checkRestore(ctx context.Context, c *judge.Chain, fund map[string]uint64, keep string,
-) *judge.Verdict {
-	v := judge.NewVerdict("restoring the last backup recovers the last block and all balances on each node", "F7")
+func (b *backups) checkRestore(ctx context.Context, c *checker.Chain, fund map[string]uint64, keep string,
+) *checker.Verdict {
+	v := checker.NewVerdict("restoring the last backup recovers the last block and all balances on each node", "F7")
 	began := time.Now()
 	restored, err := b.cl.Restore(ctx, b.store)
 	if err != nil {
@@ -105,7 +105,7 @@ func (b *backups) checkRestore(ctx context.Context, c *judge.Chain, fund map[str
 	}
 	v.Describe("%d nodes served %.0f s after `restore` began; in another %.0f s %s %s", len(restored.Nodes),
 		served.Seconds(), time.Since(began).Seconds(), restored.Nodes[0].ID, imported)
-	if v.Result != judge.Fail {
+	if v.Result != checker.Fail {
 		keep = ""
 	}
 	if err := restored.Close(keep); err != nil {
@@ -139,7 +139,7 @@ func awaitService(ctx context.Context, cl *cluster.Cluster) error {
 
 // compareNodes checks that each node of a restored cluster agrees with the chain on the last block, the balances and
 // the nonces.
-func compareNodes(ctx context.Context, v *judge.Verdict, cl *cluster.Cluster, c *judge.Chain, fund map[string]uint64,
+func compareNodes(ctx context.Context, v *checker.Verdict, cl *cluster.Cluster, c *checker.Chain, fund map[string]uint64,
 ) error {
 	for _, n := range cl.Nodes {
 		// The restored cluster has already appended a block that rotates the processor key. Check that block's parent

@@ -71,7 +71,7 @@ func runMutants(ctx context.Context, s *settings) (bool, error) {
 		other := 0
 		if r != nil {
 			for _, v := range r.Verdicts {
-				if v.Result != judge.Fail {
+				if v.Result != checker.Fail {
 					continue
 				}
 				other++

@@ -343,13 +343,13 @@ func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 }
 
 // verdicts runs all checks. A node that does not respond also counts as a failure.
-func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict {
+func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*checker.Verdict {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute+2*t.s.duration)
 	defer cancel()
 	ops := t.load.Ops()
-	all := []*judge.Verdict{t.checkProcesses(), t.checkLeaders()}
-	failed := func(err error) []*judge.Verdict {
-		v := judge.NewVerdict("all nodes return their chains", "I14")
+	all := []*checker.Verdict{t.checkProcesses(), t.checkLeaders()}
+	failed := func(err error) []*checker.Verdict {
+		v := checker.NewVerdict("all nodes return their chains", "I14")
 		v.Fail("%v", err)
 		return append(all, v)
 	}
@@ -377,8 +377,8 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 	} else {
 		all = append(all, t.checkBackfills(ctx))
 	}
-	all = append(all, judge.CheckOldestReceipts(ctx, ops, whole))
-	blocks, vs, err := judge.CheckChains(ctx, t.cl.Genesis, whole, chain.Renamed(chain.Ledger{}, versions())...)
+	all = append(all, checker.CheckOldestReceipts(ctx, ops, whole))
+	blocks, vs, err := checker.CheckChains(ctx, t.cl.Genesis, whole, chain.Renamed(chain.Ledger{}, versions())...)
 	if err != nil {
 		return failed(err)
 	}
@@ -406,8 +406,8 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*judge.Verdict 
 }
 
 // checkProcesses checks that no process exited unexpectedly and that the cluster recovered from each fault.
-func (t *testbed) checkProcesses() *judge.Verdict {
-	v := judge.NewVerdict("the cluster recovered after each fault, and no process exited unexpectedly", "I14 R24")
+func (t *testbed) checkProcesses() *checker.Verdict {
+	v := checker.NewVerdict("the cluster recovered after each fault, and no process exited unexpectedly", "I14 R24")
 	allowed := 0
 	for _, e := range t.cl.Exits() {
 		if e.Allowed {
@@ -428,8 +428,8 @@ func (t *testbed) checkProcesses() *judge.Verdict {
 
 // checkBackfills waits until every node stores all blocks. A node with a gap forwards lookups to its peers, so the
 // later checks would not notice what it has lost.
-func (t *testbed) checkBackfills(ctx context.Context) *judge.Verdict {
-	v := judge.NewVerdict("every node stores the chain from its first block", "I22")
+func (t *testbed) checkBackfills(ctx context.Context) *checker.Verdict {
+	v := checker.NewVerdict("every node stores the chain from its first block", "I22")
 	for i, n := range t.cl.Nodes {
 		complete := func() bool { return t.watch.Status(i).Base <= 1 }
 		if err := t.watch.Await(ctx, recoveryLimit, "the end of the backfill", complete); err != nil {
@@ -441,8 +441,8 @@ func (t *testbed) checkBackfills(ctx context.Context) *judge.Verdict {
 
 // checkCapabilities checks that the nodes run without capabilities, as they do under systemd. Earlier processes of a
 // node were started in the same way as its current one.
-func (t *testbed) checkCapabilities() *judge.Verdict {
-	v := judge.NewVerdict("the nodes run without capabilities, and cannot gain any", "")
+func (t *testbed) checkCapabilities() *checker.Verdict {
+	v := checker.NewVerdict("the nodes run without capabilities, and cannot gain any", "")
 	processes := 0
 	for _, n := range t.allNodes() {
 		for _, pid := range cluster.PIDs(n) {
@@ -456,8 +456,8 @@ func (t *testbed) checkCapabilities() *judge.Verdict {
 }
 
 // checkLeaders checks that no two nodes claimed to be the leader of the same term.
-func (t *testbed) checkLeaders() *judge.Verdict {
-	v := judge.NewVerdict("at most one node claimed to be the leader in each term", "I1")
+func (t *testbed) checkLeaders() *checker.Verdict {
+	v := checker.NewVerdict("at most one node claimed to be the leader in each term", "I1")
 	terms, twice := t.watch.Terms()
 	for _, text := range twice {
 		v.Fail("I1: %s", text)
@@ -466,27 +466,27 @@ func (t *testbed) checkLeaders() *judge.Verdict {
 }
 
 // checkTraces checks the traces that the nodes wrote.
-func (t *testbed) checkTraces(c *judge.Chain) []*judge.Verdict {
+func (t *testbed) checkTraces(c *checker.Chain) []*checker.Verdict {
 	var files []string
 	for _, n := range t.cl.Nodes {
 		files = append(files, n.Trace)
 	}
 	traces, err := histories.ReadTraces(files)
-	var vs []*judge.Verdict
+	var vs []*checker.Verdict
 	if err == nil {
-		vs, err = histories.CheckTraces(t.cl.Genesis, []*judge.History{{Traces: traces}}, c)
+		vs, err = histories.CheckTraces(t.cl.Genesis, []*checker.History{{Traces: traces}}, c)
 	}
 	if err != nil {
-		v := judge.NewVerdict("traces", "I1 to I18")
+		v := checker.NewVerdict("traces", "I1 to I18")
 		v.Fail("%v", err)
-		return []*judge.Verdict{v}
+		return []*checker.Verdict{v}
 	}
 	return vs
 }
 
 // checkDataDirs stops all nodes and verifies each data directory with `baton block verify`.
-func (t *testbed) checkDataDirs(ctx context.Context) *judge.Verdict {
-	v := judge.NewVerdict("every data directory is intact after its node has stopped", "R24 R25")
+func (t *testbed) checkDataDirs(ctx context.Context) *checker.Verdict {
+	v := checker.NewVerdict("every data directory is intact after its node has stopped", "R24 R25")
 	for _, n := range t.allNodes() {
 		if _, err := n.Terminate(ctx, time.Minute); err != nil {
 			v.Fail("%v", err)

@@ -218,7 +218,7 @@ func (s *soak) client(n *launch.Node) (*client.Client, error) {
 }
 
 // sources waits until the replicas and the indexer reach height, and returns them, starting with the archive.
-func (s *soak) sources(ctx context.Context, height client.Height) (all []judge.Source, err error) {
+func (s *soak) sources(ctx context.Context, height client.Height) (all []checker.Source, err error) {
 	for _, n := range []*launch.Node{s.archive, s.replica, s.indexer} {
 		if err := launch.Await(ctx, recoveryLimit, "the last block on "+n.ID, func() (bool, error) {
 			var status api.Status
@@ -231,14 +231,14 @@ func (s *soak) sources(ctx context.Context, height client.Height) (all []judge.S
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, judge.Source{ID: n.ID, Client: c})
+		all = append(all, checker.Source{ID: n.ID, Client: c})
 	}
 	return all, nil
 }
 
 // checkPruned checks the pruning nodes against the archive's chain.
-func (s *soak) checkPruned(ctx context.Context, c *judge.Chain) *judge.Verdict {
-	v := judge.NewVerdict("the other nodes pruned old blocks, and their latest blocks match that chain", "I8 I10")
+func (s *soak) checkPruned(ctx context.Context, c *checker.Chain) *checker.Verdict {
+	v := checker.NewVerdict("the other nodes pruned old blocks, and their latest blocks match that chain", "I8 I10")
 	retainFrom := c.RetainFrom(soakRetention)
 	var ranges []string
 	for _, n := range s.pruning() {
@@ -255,8 +255,8 @@ func (s *soak) checkPruned(ctx context.Context, c *judge.Chain) *judge.Verdict {
 
 // compareBlocks verifies the blocks that a node must retain, from the tip backwards. It returns the height of the
 // node's oldest block.
-func (s *soak) compareBlocks(ctx context.Context, n *launch.Node, c *judge.Chain) (client.Height, error) {
-	genesis, err := judge.GenesisBlock(s.cl.Genesis)
+func (s *soak) compareBlocks(ctx context.Context, n *launch.Node, c *checker.Chain) (client.Height, error) {
+	genesis, err := checker.GenesisBlock(s.cl.Genesis)
 	if err != nil {
 		return 0, err
 	}
@@ -302,8 +302,8 @@ func (s *soak) awaitIndex(ctx context.Context, height client.Height) error {
 }
 
 // checkIndex compares all rows of the index with the blocks and events of the archive.
-func (s *soak) checkIndex(ctx context.Context, c *judge.Chain) *judge.Verdict {
-	v := judge.NewVerdict("each row of the index agrees with the chain, and none is missing", "")
+func (s *soak) checkIndex(ctx context.Context, c *checker.Chain) *checker.Verdict {
+	v := checker.NewVerdict("each row of the index agrees with the chain, and none is missing", "")
 	archive, err := s.client(s.archive)
 	if err == nil {
 		err = s.awaitIndex(ctx, c.Height)
@@ -318,7 +318,7 @@ func (s *soak) checkIndex(ctx context.Context, c *judge.Chain) *judge.Verdict {
 }
 
 // measureDisks adds the disk usage per transaction to the notes. The nodes must be stopped.
-func (s *soak) measureDisks(c *judge.Chain) error {
+func (s *soak) measureDisks(c *checker.Chain) error {
 	s.notes = append(s.notes,
 		fmt.Sprintf("disk bytes per transaction (%d transactions in %d blocks):", c.Txs, c.Height))
 	for _, n := range append(s.sampled(), s.archive) {

@@ -25,7 +25,7 @@ var free = regexp.MustCompile(`^(` + strings.Join([]string{
 	`node/chain\.(Context\.Call|Genesis\.Modules|Processor\.Bridge|PublicKey\.EVMAddress)`,
 	`node/client\.Client\.(Bridges|Withdrawals?)`,
 	// A custom binary only passes modules to cli.Main; their methods are called by package command.
-	`node/cli/\w+\.Module\.\w+`,
+	`node/modules/\w+\.Module\.\w+`,
 	// Members that only baton itself uses.
 	`node/api\.(Error\.(Body|ListBody|RetrySeconds)|Receipt\.AppendJSON|BlockEvents\.Stored|(Block|Header)\.Raw)`,
 	`node/apptest\.Cluster\.Machine`,

@@ -71,7 +71,7 @@ linters:
             - github.com/baton-ha/baton/raftify/raftifytest/transcript # for its tests; the rule above covers the other files
         raftify:
           list-mode: lax
-          files: ["**/raftify/*.go", "**/raftify/driver/*.go", "**/raftify/raftifytest/**.go"]
+          files: ["**/raftify/*.go", "**/raftify/driver/*.go", "**/raftify/{internal,pkg,raftifytest}/**.go"]
           deny: *ours
           allow: [github.com/baton-ha/baton/raftify]
         ground:
@@ -97,9 +97,11 @@ linters:
             - github.com/baton-ha/baton/raftify
             - github.com/baton-ha/baton/blockstore
             - github.com/baton-ha/baton/node
+            - github.com/baton-ha/baton/config
+            - github.com/baton-ha/baton/cmd/example/shop # for the market
         node-parts-meet-only-in-node:
           list-mode: lax
-          files: ["**/node/*/**.go", "!**/node/internal/sim/**.go", "!**/node/apptest/**.go", "!**/node/internal/replica/*_test.go", "!**/node/internal/modules/index/*_test.go", "!**/node/client/examplenode_test.go"]
+          files: ["**/node/*/**.go", "!**/node/cli/**.go", "!**/node/internal/cli/**.go", "!**/node/modules/*/*.go", "!**/node/internal/sim/**.go", "!**/node/apptest/**.go", "!**/node/internal/replica/*_test.go", "!**/node/internal/modules/index/*_test.go", "!**/node/client/examplenode_test.go"]
           deny:
             - pkg: github.com/baton-ha/baton/node$
               desc: "a node's components must not import package node"
@@ -157,7 +159,7 @@ linters:
           allow: [github.com/baton-ha/baton/blockstore/ethsig]
         cobra-only-in-cmd:
           list-mode: lax
-          files: ["$all", "!**/cmd/**.go"]
+          files: ["$all", "!**/cmd/**.go", "!**/node/cli/**.go", "!**/node/internal/cli/**.go", "!**/node/modules/*/*.go"]
           deny:
             - pkg: github.com/spf13/cobra
               desc: "flags are read in cmd"
@@ -166,14 +168,14 @@ linters:
     generated: strict
     rules:
       # Drivers own goroutines, sockets and the clock. The pure cores, the store and node/chain are not drivers.
-      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/internal/explore/|node/[^/]+\.go|node/(admin/(backup|health|history|recovery)|apptest|client|modules/(bridge/(devchain|evm|evmtest|funds)|index|s3))/|node/internal/modules/bridge/[^/]+\.go|node/internal/consensus/signatures\.go|node/internal/sim/([^/]+\.go|judge|load|simulated)|node/internal/(base|catchup|cluster|execution/[^/]+\.go|hedge|reads|replica|server|transport/peer/)|cmd/|config/init\.go|scripts/)
+      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/internal/explore/|node/[^/]+\.go|node/(internal/(backup|health|history|recovery)|apptest|client|internal/modules/(bridge/(devchain|evm|evmtest|funds)|index|s3))/|node/internal/modules/bridge/[^/]+\.go|node/internal/consensus/signatures\.go|node/internal/sim/([^/]+\.go|judge|load|simulated)|node/internal/(base|catchup|cluster|execution/[^/]+\.go|hedge|reads|replica|server|transport/peer/)|cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(e2e|launch|modules/demo|sim/faultmachine)/|node/internal/cli/|config/init\.go|scripts/)
         linters: [forbidigo]
         text: time\.Now
       # cobra passes the context inside the command.
-      - path: ^cmd/
+      - path: ^(cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(e2e|launch|modules/demo|sim/faultmachine)/|node/internal/cli/)
         linters: [contextcheck]
       # The procedures in node/internal/cli return values and leave the printing to the commands.
-      - path: ^(cmd/(baton|example|internal|launch|validator)/|node/cli/([^/]+\.go|(bridge|command|demo|index|s3|internal/(clitest|flagset|output))/)|scripts/|raftify/example/)
+      - path: ^(cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(e2e|launch|modules/demo|sim/faultmachine)/|node/internal/cli/(clitest|command|flagset|logqueue|output|supervise|terminal)/|scripts/|raftify/example/)
         linters: [forbidigo]
         text: only cmd prints and exits
       # These functions are the bodies of tests, not helpers.

@@ -41,10 +41,10 @@ func TestFailureDetector(t *testing.T) {
 	defer cancel()
 	NewFailureDetector(suspects(func(id core.NodeID) {
 		t.Errorf("%s accepts connections", id)
-	}), link.client(), peers, timings, reachable.System{}).ConnectionLost(ctx, "node2")
+	}), link.client(), peers, timings, netutil.System{}).ConnectionLost(ctx, "node2")
 	NewFailureDetector(suspects(func(id core.NodeID) {
 		t.Errorf("%s does not lead", id)
-	}), link.client(), peers, timings, reachable.System{}).ConnectionLost(t.Context(), "node3")
+	}), link.client(), peers, timings, netutil.System{}).ConnectionLost(t.Context(), "node3")
 
 	if err := ln.Close(); err != nil {
 		t.Fatal(err)
@@ -56,7 +56,7 @@ func TestFailureDetector(t *testing.T) {
 		if refused++; refused == 3 {
 			cancel()
 		}
-	}), link.client(), peers, timings, reachable.System{}).ConnectionLost(ctx, "node2")
+	}), link.client(), peers, timings, netutil.System{}).ConnectionLost(ctx, "node2")
 	if refused < 3 {
 		t.Errorf("suspected %d times", refused)
 	}

@@ -103,7 +103,7 @@ func (c *client) closeOnRevocation(ctx context.Context, conn net.Conn, secret bl
 // call sends one request to addr and returns the response. If the error is errNoKey, the response may still contain a
 // brief status (see NodeStatus.brief).
 func (c *client) call(ctx context.Context, addr string, q request) (a answer, err error) {
-	raw, err := reachable.Dial(ctx, c.peer.Network(ctx).DialContext, "tcp", addr, dialTimeout)
+	raw, err := netutil.Dial(ctx, c.peer.Network(ctx).DialContext, "tcp", addr, dialTimeout)
 	if err != nil {
 		return a, fmt.Errorf("%w: %w", errUnreachable, err)
 	}

@@ -22,7 +22,7 @@ import (
 type Config struct {
 	// Machines lists the cluster's hosts. If Listen uses this machine's host name, they determine whether that name
 	// may resolve to a loopback address.
-	Machines reachable.Hosts
+	Machines netutil.Hosts
 	settings.API
 	settings.Limits
 	// Net opens the listener for the Listen address. If it is nil, the operating system's network is used.

@@ -54,7 +54,7 @@ type external struct {
 	moving  sync.WaitGroup // waits for the users' goroutines
 	cancel  func()         // stops the users immediately
 	api     *client.Client // shared by the users and the checks
-	users   []*funds.User
+	users   []*bridgeload.User
 	clients []*evm.Client
 }
 
@@ -202,7 +202,7 @@ func (c *cluster) startUsers(parent context.Context) error {
 		if err != nil {
 			return err
 		}
-		u, err := funds.NewUser(funds.Config{
+		u, err := bridgeload.NewUser(bridgeload.Config{
 			API: x.api, Contract: contract, Bridge: bridgeName, Asset: bridgeAsset,
 			Limit: c.plan.For + recoveryLimit, Poll: externalPeriod,
 		})
@@ -231,13 +231,13 @@ func (c *cluster) endUsers(ctx context.Context) {
 }
 
 // checkFunds waits until both chains agree, and compares all amounts.
-func (c *cluster) checkFunds(parent context.Context, r *Report) *judge.Verdict {
+func (c *cluster) checkFunds(parent context.Context, r *Report) *checker.Verdict {
 	ctx, cancel := context.WithTimeout(parent, recoveryLimit)
 	defer cancel()
-	v := judge.NewVerdict("all deposits are credited and all withdrawals paid, once", "B1")
+	v := checker.NewVerdict("all deposits are credited and all withdrawals paid, once", "B1")
 	x := c.external
 	if x == nil {
-		v.Result = judge.Skip
+		v.Result = checker.Skip
 		return v.Describe("the chain has no bridge")
 	}
 	var audit *bridge.Audit

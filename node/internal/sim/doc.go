@@ -5,7 +5,7 @@
 //	seed ──> plan: cluster, faults ──> machines: network, disks, clocks ──> nodes, replicas <── clients (package load)
 //	                                                                              │                   │
 //	                                                                     traces, chains, state    responses
-//	                                                                              └──> package judge
+//	                                                                              └──> package checker
 //
 // In about a quarter of the runs, the replicas also act as the listeners, approvers and submitters of a bridge, and
 // users deposit and withdraw funds on an external chain (package devchain).
@@ -53,7 +53,7 @@
 //
 // # Checks
 //
-// Package judge checks every run. It verifies the protocol invariants in the traces, and that all nodes have the same
+// Package checker checks every run. It verifies the protocol invariants in the traces, and that all nodes have the same
 // chain, state roots are reproducible, every acknowledged payment executed exactly once, no rejected payment executed,
 // reads are linearizable and the money supply is conserved (on both chains, if there is a bridge). After the last
 // fault, all clients must receive responses and all nodes must reach the same height. Stopped nodes must not leak

@@ -28,10 +28,10 @@ func remember[T any](c *cluster, id string, n *T) {
 const quiet = 3 * time.Minute
 
 // checkLeaks checks that the stopped nodes have not leaked goroutines or memory.
-func (c *cluster) checkLeaks() *judge.Verdict {
-	v := judge.NewVerdict("stopped and killed nodes leave no goroutine and no memory", "R24")
+func (c *cluster) checkLeaks() *checker.Verdict {
+	v := checker.NewVerdict("stopped and killed nodes leave no goroutine and no memory", "R24")
 	if c.keepsNodes.Load() {
-		v.Result = judge.Skip
+		v.Result = checker.Skip
 		return v.Describe("a disk has failed")
 	}
 	c.http.CloseIdleConnections()

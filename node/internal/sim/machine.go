@@ -28,8 +28,8 @@ type machine struct {
 	id      string
 	addr    netip.Addr
 	open    func(*process) (server, error)
-	config  *node.Config   // nil for a replica
-	history *judge.History // history of the cluster that the next process will belong to
+	config  *node.Config     // nil for a replica
+	history *checker.History // history of the cluster that the next process will belong to
 	// otherHistory is set while the machine's data directory contains blocks that the cluster lacks.
 	otherHistory atomic.Bool
 	snapshots    []snapshot    // oldest first
@@ -43,7 +43,7 @@ type machine struct {
 	clock    *simulated.Clock
 	run      *process // nil while no node runs
 	random   uint64   // seed for the node's random source
-	traces   map[*judge.History][]*bytes.Buffer
+	traces   map[*checker.History][]*bytes.Buffer
 	starts   int
 	restored bool // the data directory is a stale copy, which the node must detect
 	restores []trace.Event

@@ -72,7 +72,7 @@ func (archiver) Collect(chan<- prometheus.Metric) {}
 
 // archiveReader reads a node's latest block from the node, and the older blocks from the archive if they are there.
 type archiveReader struct {
-	judge.Reader
+	checker.Reader
 	m *machine
 }
 
@@ -85,6 +85,6 @@ func (r archiveReader) Blocks(ctx context.Context, from block.Height, limit int)
 }
 
 // source returns the machine as the final checks see it. cl must be a client of only this machine.
-func (m *machine) source(cl judge.Reader) judge.Source {
-	return judge.Source{ID: m.id, Client: archiveReader{cl, m}}
+func (m *machine) source(cl checker.Reader) checker.Source {
+	return checker.Source{ID: m.id, Client: archiveReader{cl, m}}
 }

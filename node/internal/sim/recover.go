@@ -43,9 +43,9 @@ type disaster struct {
 	// newFiles holds the replacement config for each machine that the recovery must not invite, because its node key
 	// is revoked.
 	newFiles map[*machine]node.Config
-	attempts []*judge.History // histories of the clusters formed during this recovery
-	final    block.Height     // highest final height that the remaining machines are known to have
-	intact   bool             // a majority of the old voters survived, so no block may be lost
+	attempts []*checker.History // histories of the clusters formed during this recovery
+	final    block.Height       // highest final height that the remaining machines are known to have
+	intact   bool               // a majority of the old voters survived, so no block may be lost
 }
 
 func (c *cluster) newDisaster(f *Fault) *disaster {
@@ -295,7 +295,7 @@ func rotated(m *machine) bool {
 
 // meet provokes a split brain: it lets the recovered cluster produce blocks, and then reconnects machines of the old
 // cluster. It returns the machines on the side that is abandoned.
-func (d *disaster) meet(old *judge.History, members, former []*machine) (losers []*machine) {
+func (d *disaster) meet(old *checker.History, members, former []*machine) (losers []*machine) {
 	d.beginLoad(members)
 	<-time.After(between(d.rng, 0, 2*time.Second))
 	d.endLoad()

@@ -32,7 +32,7 @@ const (
 // snapshot is a copy of both directories of a machine.
 type snapshot struct {
 	at          time.Duration
-	history     *judge.History
+	history     *checker.History
 	data, state *simulated.Backup
 }
 

@@ -56,13 +56,13 @@ type Report struct {
 	Withdrawals int // withdrawals paid by the bridge
 	Time        time.Duration
 	Digest      string // hash of all traces; equal digests mean identical runs
-	Verdicts    []*judge.Verdict
+	Verdicts    []*checker.Verdict
 }
 
 // Violations returns the violations of all failed checks, each prefixed with the name of its check.
 func (r *Report) Violations() (out []string) {
 	for _, v := range r.Verdicts {
-		if v.Result == judge.Fail {
+		if v.Result == checker.Fail {
 			for _, text := range v.Violations {
 				out = append(out, v.Check+": "+text)
 			}
@@ -89,7 +89,7 @@ func Run(o Options) (*Report, error) {
 	c.traffic = clients
 	c.logf("seed %d: %v", o.Seed, o.Plan)
 	c.startAll()
-	recovered := judge.NewVerdict("the cluster recovers after each fault, and no node ends unexpectedly", "I14 R24")
+	recovered := checker.NewVerdict("the cluster recovers after each fault, and no node ends unexpectedly", "I14 R24")
 	if !c.until(recoveryLimit, func() bool { return c.leader() != nil }) {
 		recovered.Fail("I14: no leader after %v", recoveryLimit)
 	}
@@ -128,7 +128,7 @@ func Run(o Options) (*Report, error) {
 	}
 	c.calendar.judge()
 	streams := c.checkSubscribers(ctx, subscribers)
-	r.Verdicts = append([]*judge.Verdict{recovered, sums, c.checkTime(), c.checkIndex(ctx, r)}, c.judge(ctx, r)...)
+	r.Verdicts = append([]*checker.Verdict{recovered, sums, c.checkTime(), c.checkIndex(ctx, r)}, c.judge(ctx, r)...)
 	r.Verdicts = append(r.Verdicts, streams)
 	for _, text := range c.problems {
 		recovered.Fail("%s", text)
@@ -140,8 +140,8 @@ func Run(o Options) (*Report, error) {
 }
 
 // checkIndex compares the index of the first replica with the chain.
-func (c *cluster) checkIndex(ctx context.Context, r *Report) *judge.Verdict {
-	v := judge.NewVerdict("the index has every block once, and the balances of the state", "X1 X3")
+func (c *cluster) checkIndex(ctx context.Context, r *Report) *checker.Verdict {
+	v := checker.NewVerdict("the index has every block once, and the balances of the state", "X1 X3")
 	if c.index == nil || len(c.replicas) == 0 {
 		return v
 	}
@@ -191,10 +191,10 @@ func (c *cluster) heights() (text string) {
 
 // judge runs the final checks on the chains, the responses that clients received, and the traces. It stops the nodes
 // in the process.
-func (c *cluster) judge(ctx context.Context, r *Report) []*judge.Verdict {
-	complete := judge.NewVerdict("all nodes return their chains and stop", "I14")
-	all := []*judge.Verdict{complete}
-	var nodes []judge.Source
+func (c *cluster) judge(ctx context.Context, r *Report) []*checker.Verdict {
+	complete := checker.NewVerdict("all nodes return their chains and stop", "I14")
+	all := []*checker.Verdict{complete}
+	var nodes []checker.Source
 	for i, url := range c.urls() {
 		cl, err := client.New([]string{url}, client.Options{HTTP: c.http})
 		if err != nil {
@@ -206,9 +206,9 @@ func (c *cluster) judge(ctx context.Context, r *Report) []*judge.Verdict {
 	limited, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	if c.plan.SlowBackfill && c.plan.Retention == 0 {
-		all = append(all, judge.CheckOldestReceipts(limited, c.load.Ops(), nodes))
+		all = append(all, checker.CheckOldestReceipts(limited, c.load.Ops(), nodes))
 	}
-	chain, vs, err := judge.CheckChains(limited, c.genesis, nodes, c.apps()...)
+	chain, vs, err := checker.CheckChains(limited, c.genesis, nodes, c.apps()...)
 	if err != nil {
 		complete.Fail("%v", err)
 	} else {

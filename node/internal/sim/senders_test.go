@@ -346,13 +346,13 @@ func (r *senderRun) gotRejection(tx *block.Tx, behindGap bool) {
 func (r *senderRun) check() {
 	c := r.c
 	c.await("I14: all nodes have the same height", c.settled())
-	var nodes []judge.Source
+	var nodes []checker.Source
 	for i, url := range c.urls() {
 		nodes = append(nodes, c.all()[i].source(r.newClient([]string{url}, c.http)))
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, recoveryLimit)
 	defer cancel()
-	final, verdicts, err := judge.CheckChains(ctx, c.genesis, nodes, c.apps()...)
+	final, verdicts, err := checker.CheckChains(ctx, c.genesis, nodes, c.apps()...)
 	if err != nil {
 		c.problem("I14: %v", err)
 		return

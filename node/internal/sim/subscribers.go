@@ -199,8 +199,8 @@ func (s *subscriber) firstDifference(chain []survivingBlock) block.Height {
 }
 
 // checkSubscribers waits for the subscribers to catch up, stops them, and compares their records with the chain.
-func (c *cluster) checkSubscribers(ctx context.Context, a *audience) *judge.Verdict {
-	v := judge.NewVerdict("each subscriber sees exactly the surviving chain, or is told that it was replaced", "")
+func (c *cluster) checkSubscribers(ctx context.Context, a *audience) *checker.Verdict {
+	v := checker.NewVerdict("each subscriber sees exactly the surviving chain, or is told that it was replaced", "")
 	var chain []survivingBlock
 	var err error
 	differs := func(s *subscriber) bool { return s.firstDifference(chain) != 0 }

@@ -64,8 +64,8 @@ func (m *machine) fewVoters() bool {
 // checkTime checks that a clock set years ahead has not moved the chain's time. Checking the latest block is enough,
 // because block times never decrease. The tolerance is large because other faults may shift a majority of the clocks
 // by hours.
-func (c *cluster) checkTime() *judge.Verdict {
-	v := judge.NewVerdict("one wrong clock does not move the chain's time", "T5")
+func (c *cluster) checkTime() *checker.Verdict {
+	v := checker.NewVerdict("one wrong clock does not move the chain's time", "T5")
 	for _, m := range c.all() {
 		if s := m.server(); s != nil {
 			if ahead := time.Until(time.UnixMilli(s.State().TimeMs())); ahead > year/2 {

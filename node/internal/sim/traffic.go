@@ -13,7 +13,7 @@ import (
 // cannot continue once an acknowledged payment has been lost.
 type traffic struct {
 	*load.Load
-	history *judge.History // history of the cluster that it used; nil until started
+	history *checker.History // history of the cluster that it used; nil until started
 	cancel  context.CancelFunc
 }
 
@@ -64,7 +64,7 @@ func (c *cluster) endLoad() {
 }
 
 // checkTraffic checks the responses that all clients received against the chain.
-func (c *cluster) checkTraffic(chain *judge.Chain, r *Report) (all []*judge.Verdict) {
+func (c *cluster) checkTraffic(chain *checker.Chain, r *Report) (all []*checker.Verdict) {
 	var ops []load.Op
 	var violations []string
 	for _, t := range c.traffic[:slices.Index(c.traffic, c.load)+1] {

@@ -16,7 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// Module is the bridge module. Pass it to [command.Main].
+// Module is the bridge module. Pass it to custom.Main.
 type Module struct{}
 
 var (
@@ -29,7 +29,7 @@ var (
 	_, _ bridge.Node = (*node.Node)(nil), (*node.Replica)(nil)
 )
 
-// Name implements [command.Module].
+// Name implements custom.Module.
 func (Module) Name() string { return "bridge" }
 
 // Chain implements [command.ChainModule].

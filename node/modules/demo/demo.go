@@ -17,12 +17,12 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/demo"
 )
 
-// Module is the module, for [command.Main].
+// Module is the module, for custom.Main.
 type Module struct{}
 
 var _ command.Commands = Module{}
 
-// Name implements [command.Module].
+// Name implements custom.Module.
 func (Module) Name() string { return "demo" }
 
 // Commands implements [command.Commands].

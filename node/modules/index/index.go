@@ -13,12 +13,12 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/index/postgres"
 )
 
-// Module is the module, for [command.Main].
+// Module is the module, for custom.Main.
 type Module struct{}
 
 var _ command.NodeModule = Module{}
 
-// Name implements [command.Module].
+// Name implements custom.Module.
 func (Module) Name() string { return "index" }
 
 // Attach attaches an index to the node if the config has a database.

@@ -8,12 +8,12 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/s3"
 )
 
-// Module is the module, for [command.Main].
+// Module is the module, for custom.Main.
 type Module struct{}
 
 var _ command.ObjectStore = Module{}
 
-// Name implements [command.Module].
+// Name implements custom.Module.
 func (Module) Name() string { return "s3" }
 
 // OpenBucket implements [command.ObjectStore].

@@ -1,6 +1,6 @@
 //go:build unix
 
-package reachable
+package netutil
 
 import (
 	"net/netip"

@@ -1,4 +1,4 @@
-package reachable
+package netutil
 
 import (
 	"context"

@@ -1,8 +1,8 @@
-// Package reachable makes sure that a node listens on an address that other machines can reach. Debian's installer and
+// Package netutil makes sure that a node listens on an address that other machines can reach. Debian's installer and
 // cloud-init add "127.0.1.1 NAME" to /etc/hosts, so a server that listens on the machine's own host name would be
 // unreachable from other machines. The package also provides [Dial], which connects to other machines by host name,
 // and [System], which makes outgoing connections from the address that a node listens on.
-package reachable
+package netutil
 
 import (
 	"context"

@@ -176,7 +176,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	}
 	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_lost_total",
 		"Log lines that were dropped because the reader of the log was too slow or had ended.")}
-	cfg := config.NodeConfig(files)
+	cfg := node.NewConfig(files)
 	cfg.Logger = log
 	cfg.Apps = p.Apps
 	cfg.Version = codeVersion(p.version)

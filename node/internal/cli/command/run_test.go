@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
@@ -206,7 +207,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Fatal(err)
 	}
 	files.AppKey = files.NodeKey
-	cfg := config.NodeConfig(files)
+	cfg := node.NewConfig(files)
 	if string(cfg.AppSection) != `{"url":"x"}` || !cfg.AppKey.Equal(files.NodeKey) {
 		t.Errorf("section %s and key of the application", cfg.AppSection)
 	}
@@ -251,7 +252,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Errorf("sync = %+v", s)
 	}
 	files.Config.State.Archive = true
-	if cfg = config.NodeConfig(files); !cfg.State.Archive {
+	if cfg = node.NewConfig(files); !cfg.State.Archive {
 		t.Errorf("an archive: %+v", cfg.State)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/admin"
 	"github.com/baton-ha/baton/node/internal/cli/supervise"
@@ -35,7 +36,7 @@ func leaveStaleSocket(t *testing.T, configFile string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := config.NodeConfig(files).DataDir
+	dir := node.NewConfig(files).DataDir
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}

@@ -105,7 +105,7 @@ func (d *Diagnosis) checkOwnDisk(c *config.Config) {
 
 // checkOwnPorts checks that the local node, which is not running, would be able to listen on its ports.
 func (d *Diagnosis) checkOwnPorts(ctx context.Context, files *config.Node) {
-	c, hosts := files.Config, config.NodeConfig(files).Peer.Hosts()
+	c, hosts := files.Config, node.NewConfig(files).Peer.Hosts()
 	var errs []error
 	gossip := net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort))
 	for _, addr := range []string{gossip, c.Peer.Listen, c.API.Listen} {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 )
@@ -130,7 +131,7 @@ func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) 
 	if err != nil {
 		return nil, err
 	}
-	like := config.NodeConfig(&config.Node{Config: cfg})
+	like := node.NewConfig(&config.Node{Config: cfg})
 	stored, err := like.PeersFile().Newest(like.DataDir, like.Peer.Peers)
 	if err != nil {
 		return nil, err

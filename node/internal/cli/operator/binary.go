@@ -27,7 +27,7 @@ type Binary struct {
 // MissingModule returns the error for a config key, flag or URL that requires a module that is not linked into this
 // binary.
 func MissingModule(what, module string) error {
-	return fmt.Errorf("%s: this binary was built without the required module (package node/cli/%s)", what, module)
+	return fmt.Errorf("%s: this binary was built without the required module (package node/modules/%s)", what, module)
 }
 
 // NeedModule returns an error if the config key or flag what is used, but the module that it requires is not linked
@@ -177,7 +177,7 @@ func (b *Binary) GivenGenesis(g *chain.Genesis, text string) (block.Hash, error)
 // withStoredPeers returns the node's configuration, with the peers replaced by the latest membership that the node has
 // stored. The config file itself is not updated when the membership changes.
 func withStoredPeers(files *config.Node) node.Config {
-	cfg := config.NodeConfig(files)
+	cfg := node.NewConfig(files)
 	if stored, err := cfg.PeersFile().Read(); err == nil { // ignore errors: `run` reports an unreadable file
 		cfg.Peer.Peers = stored.Contacts(cfg.Peer)
 	}

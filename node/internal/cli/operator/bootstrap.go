@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
@@ -40,7 +39,7 @@ func (n *Node) Bootstrap(ctx context.Context, veto error) (*BootstrapResult, err
 	if files.Config.Replica() {
 		return nil, errReplica
 	}
-	cfg := config.NodeConfig(files)
+	cfg := node.NewConfig(files)
 	if err = veto; err == nil {
 		err = n.permitBootstrap(ctx, &cfg)
 	}

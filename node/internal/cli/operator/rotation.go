@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 )
@@ -77,7 +78,7 @@ func (b *Binary) PresentKeyFile(configFile string) ([]byte, block.Key, error) {
 		return nil, block.Key{}, fmt.Errorf("%s is a replica and has no keys: use the config of a processor",
 			files.Config.ID)
 	}
-	ring, err := keyring.Open(config.NodeConfig(files).KeyRing())
+	ring, err := keyring.Open(node.NewConfig(files).KeyRing())
 	if err != nil {
 		return nil, block.Key{}, err
 	}

@@ -115,7 +115,7 @@ func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
 
 // applyToProcessor applies the settings that only a processor can change.
 func (r *Reloader) applyToProcessor(n *node.Node, d *difference, next *config.Node) error {
-	cfg := config.NodeConfig(next)
+	cfg := node.NewConfig(next)
 	if d.open["peer.peers"] || d.open["raftify.peer_list"] {
 		if err := n.SetPeers(cfg.Peer.Peers, cfg.Raftify.Peers); err == nil {
 			d.take("peer.peers", "raftify.peer_list")

@@ -39,7 +39,7 @@ func (e *exitNotifier) setTargets(ctx context.Context, targets []string) {
 		if e.conns[t] != nil {
 			continue
 		}
-		if c, err := (reachable.System{Source: e.source}).DialContext(ctx, "udp", t); err == nil {
+		if c, err := (netutil.System{Source: e.source}).DialContext(ctx, "udp", t); err == nil {
 			e.conns[t] = c
 		}
 	}

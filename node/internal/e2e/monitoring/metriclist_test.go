@@ -24,7 +24,7 @@ var update = flag.Bool("update", false, "regenerate the list of metrics in MONIT
 func TestMetricList(t *testing.T) {
 	const (
 		guide   = "../../node/docs/MONITORING.md"
-		command = "go test ./scripts/monitoring -run TestMetricList -update"
+		command = "go test ./node/internal/e2e/monitoring -run TestMetricList -update"
 		start   = "<!-- Generated from the code: " + command + ". Do not edit. -->\n"
 		end     = "<!-- End of the generated tables. -->\n"
 	)

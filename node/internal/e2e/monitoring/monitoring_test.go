@@ -32,6 +32,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asBaton) != "" {
 		cli.Main("baton", chain.Ledger{})
 	}
+	if err := os.Chdir("../../../../scripts/monitoring"); err != nil {
+		panic(err)
+	}
 	m.Run()
 }
 

@@ -21,7 +21,7 @@ import (
 
 // evidence is the input of an audit, which a test can tamper with. It returns its blocks two at a time.
 type evidence struct {
-	judge.Reader
+	checker.Reader
 	blocks     []*client.Block
 	ops        []load.Op
 	extraNonce uint64
@@ -60,12 +60,12 @@ func TestAuditFinds(t *testing.T) {
 	}
 	// find audits a tampered node, either alone or after the honest nodes. The error or the JSON report must match
 	// want.
-	find := func(want string, falsify func(*evidence), honest ...judge.Source) {
+	find := func(want string, falsify func(*evidence), honest ...checker.Source) {
 		t.Helper()
 		e := collect()
 		falsify(e)
 		var got Report
-		failure := r.audit(r.ctx, &got, append(honest, judge.Source{ID: "bad", Client: e}), e.ops)
+		failure := r.audit(r.ctx, &got, append(honest, checker.Source{ID: "bad", Client: e}), e.ops)
 		text, err := json.Marshal(got)
 		r.ok(err)
 		if !regexp.MustCompile(want).Match(fmt.Append(text, failure)) {

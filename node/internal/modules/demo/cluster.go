@@ -122,7 +122,7 @@ func (c *cluster) stopAll(ctx context.Context) error {
 
 // verifyDirs verifies the data directories of all nodes. All nodes must be stopped.
 func (c *cluster) verifyDirs(app chain.App) error {
-	genesis, err := judge.GenesisBlock(c.Genesis, app)
+	genesis, err := checker.GenesisBlock(c.Genesis, app)
 	if err != nil {
 		return err
 	}
@@ -172,14 +172,14 @@ func (c *cluster) logErrors() []string {
 	return out
 }
 
-// Sources returns one judge.Source per processor, so that their chains can be audited.
-func (c *cluster) Sources() (all []judge.Source, err error) {
+// Sources returns one checker.Source per processor, so that their chains can be audited.
+func (c *cluster) Sources() (all []checker.Source, err error) {
 	for _, n := range c.Nodes {
 		cl, err := client.New([]string{n.URL}, client.Options{HTTP: c.HTTP})
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, judge.Source{ID: n.ID, Client: cl})
+		all = append(all, checker.Source{ID: n.ID, Client: cl})
 	}
 	return all, nil
 }

@@ -9,7 +9,7 @@
 //
 // # Audit
 //
-// Package load generates the payments and package judge audits them, as in simulations and chaos runs. The audit
+// Package load generates the payments and package checker audits them, as in simulations and chaos runs. The audit
 // fetches all blocks and accounts from every node. It trusts only the genesis file and the clients' records.
 //
 // # Processes

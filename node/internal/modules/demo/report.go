@@ -37,10 +37,10 @@ type Report struct {
 	// Signers lists which node signed which blocks, according to the nodes' trace files.
 	Signers []Signer `json:"signers"`
 
-	Chains         []*judge.Summary `json:"chains"`
-	OneChain       bool             `json:"one_chain"`
-	MoneyConserved bool             `json:"money_conserved"`
-	NoncesAgree    bool             `json:"nonces_agree"`
+	Chains         []*checker.Summary `json:"chains"`
+	OneChain       bool               `json:"one_chain"`
+	MoneyConserved bool               `json:"money_conserved"`
+	NoncesAgree    bool               `json:"nonces_agree"`
 	// DirsGood is true if the data directories were verified after the nodes had stopped.
 	DirsGood bool `json:"dirs_good"`
 	// LogErrors contains the error lines from the nodes' logs. They are informational and do not fail the run.
@@ -52,7 +52,7 @@ type Report struct {
 type Transactions struct {
 	Acknowledged int     `json:"acknowledged"`
 	PerSecond    float64 `json:"per_second"`
-	judge.Counts
+	checker.Counts
 }
 
 // Latency is the time from sending a payment to its receipt.
@@ -126,14 +126,14 @@ func latencyOf(took []time.Duration) Latency {
 
 // audit compares the nodes' chains and accounts with the clients' operations, and adds the findings to report. The
 // clients must have stopped sending.
-func (r *run) audit(ctx context.Context, report *Report, nodes []judge.Source, ops []load.Op) error {
+func (r *run) audit(ctx context.Context, report *Report, nodes []checker.Source, ops []load.Op) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(nodes))*(waitTimeout+time.Since(r.load.StartedAt)))
 	defer cancel()
 	apps := []chain.App{r.opts.App}
 	if r.opts.Upgrades > 0 {
 		apps = chain.Renamed(r.opts.App, r.opts.versions())
 	}
-	c, verdicts, err := judge.CheckChains(ctx, r.Genesis, nodes, apps...)
+	c, verdicts, err := checker.CheckChains(ctx, r.Genesis, nodes, apps...)
 	if err != nil {
 		return err
 	}

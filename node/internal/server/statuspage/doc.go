@@ -1,4 +1,4 @@
-// Package page contains the status page that every node serves at / on its API port. The page shows the leader and its
+// Package statuspage contains the status page that every node serves at / on its API port. The page shows the leader and its
 // lease, each member's replication progress, the latest blocks and transactions, the leadership history, the
 // application's maps, and a search box. A second page, at /docs, renders the OpenAPI document.
 //
@@ -26,4 +26,4 @@
 // scripts/page-test tests the page in a real browser against real nodes.
 //
 // [textContent]: https://developer.mozilla.org/docs/Web/API/Node/textContent
-package page
+package statuspage

@@ -1,4 +1,4 @@
-package page_test
+package statuspage_test
 
 import (
 	"net/http"
@@ -11,9 +11,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/server/statuspage"
 )
 
-func serve(t *testing.T) (*http.ServeMux, []*page.File) {
+func serve(t *testing.T) (*http.ServeMux, []*statuspage.File) {
 	t.Helper()
-	files, err := page.Files()
+	files, err := statuspage.Files()
 	if err != nil {
 		t.Fatal(err)
 	}

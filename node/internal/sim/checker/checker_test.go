@@ -1,4 +1,4 @@
-package judge_test
+package checker_test
 
 import (
 	"context"
@@ -20,12 +20,12 @@ import (
 type scene struct {
 	accounts []load.Account
 	fund     map[string]uint64
-	chain    *judge.Chain
+	chain    *checker.Chain
 	ops      []load.Op
 }
 
 func newScene() *scene {
-	s := &scene{fund: map[string]uint64{}, chain: judge.NewChain()}
+	s := &scene{fund: map[string]uint64{}, chain: checker.NewChain()}
 	for _, name := range []string{"aaaaaaaa", "bbbbbbbb"} {
 		s.accounts = append(s.accounts, load.Account{Pub: name})
 		s.fund[name] = load.StartBalance
@@ -53,8 +53,8 @@ func (s *scene) read(call, end time.Duration, height uint64) *load.Op {
 	return &s.ops[len(s.ops)-1]
 }
 
-func (s *scene) verdicts() map[string]*judge.Verdict {
-	return map[string]*judge.Verdict{
+func (s *scene) verdicts() map[string]*checker.Verdict {
+	return map[string]*checker.Verdict{
 		"receipts":  s.chain.CheckReceipts(s.ops, nil),
 		"witness":   s.chain.CheckOrder(s.ops, s.accounts, s.fund),
 		"porcupine": histories.CheckLinearizable(s.ops, 1, 2, s.chain, 10*time.Second),
@@ -65,8 +65,8 @@ func (s *scene) verdicts() map[string]*judge.Verdict {
 func (s *scene) caught(t *testing.T, want ...string) {
 	t.Helper()
 	for name, v := range s.verdicts() {
-		failed := v.Result == judge.Fail
-		if failed != strings.Contains(strings.Join(want, " "), name) || v.Result == judge.Incomplete {
+		failed := v.Result == checker.Fail
+		if failed != strings.Contains(strings.Join(want, " "), name) || v.Result == checker.Incomplete {
 			t.Errorf("%s: %s %q", name, v.Result, v.Violations)
 		}
 	}
@@ -85,13 +85,13 @@ func TestAnHonestHistoryPasses(t *testing.T) {
 func TestALostPaymentIsFound(t *testing.T) {
 	s := newScene()
 	s.pay(0, 10)
-	s.chain = judge.NewChain()
+	s.chain = checker.NewChain()
 	s.caught(t, "receipts")
 }
 
 // receiptNode is a node that serves only receipts.
 type receiptNode struct {
-	judge.Reader
+	checker.Reader
 	receipts map[block.Hash]client.Receipt
 }
 
@@ -112,18 +112,18 @@ func TestALostOldestReceiptIsFound(t *testing.T) {
 	}
 	first := s.ops[0].Receipt
 	slices.Reverse(s.ops)
-	check := func(want judge.Result) {
+	check := func(want checker.Result) {
 		t.Helper()
-		if v := judge.CheckOldestReceipts(t.Context(), s.ops, []judge.Source{{Client: node}}); v.Result != want {
+		if v := checker.CheckOldestReceipts(t.Context(), s.ops, []checker.Source{{Client: node}}); v.Result != want {
 			t.Errorf("got %+v, want %s", v, want)
 		}
 	}
-	check(judge.Pass)
+	check(checker.Pass)
 	first.Events = ""
 	node.receipts[first.Hash] = first
-	check(judge.Fail)
+	check(checker.Fail)
 	delete(node.receipts, first.Hash)
-	check(judge.Fail)
+	check(checker.Fail)
 }
 
 func TestAMovedPaymentIsFound(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package judge checks whether a cluster upheld its guarantees during a demo, a simulation or a chaos run. It does not
+// Package checker checks whether a cluster upheld its guarantees during a demo, a simulation or a chaos run. It does not
 // trust the nodes, and it checks the same history with several independent methods. The last two methods are
 // implemented in package histories:
 //
@@ -14,4 +14,4 @@
 // CheckOrder takes the order of operations from the chain. It is exact and runs in O(n log n) time. CheckLinearizable
 // ignores blocks and heights, so it also catches errors in the assumptions that the other checks make. Its running
 // time can grow exponentially, so it has a time limit, and reports when it hits that limit.
-package judge
+package checker

@@ -1,5 +1,5 @@
 // Package load generates the client traffic for a demo, a simulation or a chaos run. Many clients send payments and
-// read accounts through all nodes. The package records each operation and its response, and package judge checks the
+// read accounts through all nodes. The package records each operation and its response, and package checker checks the
 // resulting history.
 //
 // # Accounts

@@ -83,8 +83,8 @@ func (c *Config) Self() Peer {
 }
 
 // Hosts returns the addresses of this node and of all configured peers.
-func (c Config) Hosts() reachable.Hosts {
-	hosts := reachable.Hosts{Self: c.Self().Addr}
+func (c Config) Hosts() netutil.Hosts {
+	hosts := netutil.Hosts{Self: c.Self().Addr}
 	for _, p := range c.Peers {
 		hosts.Others = append(hosts.Others, p.Addr)
 	}
@@ -103,7 +103,7 @@ func (c Config) Network(ctx context.Context) Network {
 	if c.Net != nil {
 		return c.Net
 	}
-	return reachable.System{Source: c.Hosts().ListenIP(ctx, c.Listen), KeepAlive: keepAlive}
+	return netutil.System{Source: c.Hosts().ListenIP(ctx, c.Listen), KeepAlive: keepAlive}
 }
 
 // DefaultConfig returns limits suitable for a cluster within one data centre. The caller must set ID, Listen, Key and

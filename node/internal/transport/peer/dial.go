@@ -223,7 +223,7 @@ func (l *Link) runOutgoing(r *remote, role role, w *frameConn) error {
 // connection.
 func (l *Link) dialTLS(ctx context.Context, r *remote, proto string) (net.Conn, *tls.Conn, error) {
 	addr := r.address()
-	raw, err := reachable.Dial(ctx, l.cfg.Net.DialContext, "tcp", addr, l.cfg.DialTimeout)
+	raw, err := netutil.Dial(ctx, l.cfg.Net.DialContext, "tcp", addr, l.cfg.DialTimeout)
 	if err != nil {
 		return nil, nil, err
 	}

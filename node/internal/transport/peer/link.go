@@ -83,7 +83,7 @@ func New(cfg Config, h Handler, log zerolog.Logger) (*Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	system := reachable.System{KeepAlive: keepAlive}
+	system := netutil.System{KeepAlive: keepAlive}
 	ln, err := cfg.Hosts().Listen(context.Background(), cmp.Or[Network](cfg.Net, system), cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("listen for peers on %s: %w", cfg.Listen, err)

@@ -195,14 +195,14 @@ func (n *Node) Admin(ctx context.Context, args ...string) error {
 	return err
 }
 
-// Sources returns one judge.Source per processor, so that their chains can be audited.
-func (c *Cluster) Sources() (all []judge.Source, err error) {
+// Sources returns one checker.Source per processor, so that their chains can be audited.
+func (c *Cluster) Sources() (all []checker.Source, err error) {
 	for _, n := range c.Cluster.Nodes {
 		cl, err := client.New([]string{n.URL}, client.Options{HTTP: c.HTTP})
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, judge.Source{ID: n.ID, Client: cl})
+		all = append(all, checker.Source{ID: n.ID, Client: cl})
 	}
 	return all, nil
 }

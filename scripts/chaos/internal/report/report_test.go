@@ -15,10 +15,10 @@ import (
 
 // failed returns a run with one failed check, whose violation message contains HTML markup.
 func failed() *Result {
-	v := judge.NewVerdict("one chain", "I8")
+	v := checker.NewVerdict("one chain", "I8")
 	v.Fail("I8: block 7 </script><b>is two")
 	r := &Run{
-		Nodes: 3, Verdicts: []*judge.Verdict{v},
+		Nodes: 3, Verdicts: []*checker.Verdict{v},
 		Faults: []nemesis.Injected{
 			{Kind: "kill-leader", Detail: "SIGKILL", Start: 1, End: 3, Recovered: 3.5, Majority: true},
 			{Kind: "chain", Detail: "a line", Start: 2, End: 3, Recovered: 3.5, Majority: true, Overlaps: true},

@@ -50,7 +50,7 @@ type Run struct {
 
 	Faults   []nemesis.Injected `json:"faults"`
 	Kinds    []KindSummary      `json:"kinds"`
-	Verdicts []*judge.Verdict   `json:"verdicts"`
+	Verdicts []*checker.Verdict `json:"verdicts"`
 	Seconds  []load.Second      `json:"seconds"`
 	// Gaps lists the periods of at least half a second in which no payment was acknowledged.
 	Gaps    []Gap        `json:"gaps"`
@@ -169,7 +169,7 @@ func summarize(k nemesis.Kind, faults []nemesis.Injected) KindSummary {
 func (r *Run) Judge() {
 	r.OK = len(r.Problems) == 0
 	for _, v := range r.Verdicts {
-		r.OK = r.OK && v.Result != judge.Fail
+		r.OK = r.OK && v.Result != checker.Fail
 	}
 }
 

@@ -32,9 +32,9 @@ func (r *Run) WriteText(w io.Writer) error {
 	r.writeWaits(&b)
 	p("")
 	for _, v := range r.Verdicts {
-		mark := map[judge.Result]string{
-			judge.Pass: "ok  ", judge.Fail: "FAIL", judge.Incomplete: "cut ",
-			judge.Skip: "skip",
+		mark := map[checker.Result]string{
+			checker.Pass: "ok  ", checker.Fail: "FAIL", checker.Incomplete: "cut ",
+			checker.Skip: "skip",
 		}[v.Result]
 		p("  %s  %s: %s", mark, v.Check, v.Detail)
 		for _, x := range v.Violations {

@@ -101,10 +101,10 @@ const minSamples = 5
 // grew between the middle and the last third of the fault period. The first third is ignored because caches are still
 // filling. Check compares lower quartiles, because a fault raises a value only temporarily, whereas a leak raises its
 // floor.
-func (s *Series) Check() (all []*judge.Verdict) {
+func (s *Series) Check() (all []*checker.Verdict) {
 	third := s.To / 3
 	for _, node := range s.Nodes {
-		v := judge.NewVerdict(node+" was never restarted, and its resource usage levelled off", "")
+		v := checker.NewVerdict(node+" was never restarted, and its resource usage levelled off", "")
 		starts := slices.Compact(s.values(node, func(s Sample) float64 { return s.Started }, 0, s.To))
 		if len(starts) > 1 {
 			v.Fail("the samples come from %d processes", len(starts))

@@ -1,5 +1,5 @@
-// Package funds simulates users who deposit and withdraw through a bridge, for tests and simulations.
-package funds
+// Package bridgeload simulates users who deposit and withdraw through a bridge, for tests and simulations.
+package bridgeload
 
 import (
 	"context"

@@ -100,11 +100,11 @@ func awaitReady(ctx context.Context, n *launch.Node) error {
 	})
 }
 
-func (c *bridgedCluster) newUsers(count int) (users []*funds.User) {
+func (c *bridgedCluster) newUsers(count int) (users []*bridgeload.User) {
 	for i := range count {
 		processors, err := c.Client(i)
 		c.lab.check(err)
-		u, err := funds.NewUser(funds.Config{
+		u, err := bridgeload.NewUser(bridgeload.Config{
 			API: processors, Contract: c.contract, Bridge: bridgecluster.Name, Asset: bridgecluster.Asset,
 			Limit: waitLimit, Poll: pollEvery,
 		})
@@ -115,7 +115,7 @@ func (c *bridgedCluster) newUsers(count int) (users []*funds.User) {
 }
 
 // moveFunds runs the users' workloads while it kills nodes. If it returns nil, all withdrawals have been paid.
-func (c *bridgedCluster) moveFunds(ctx context.Context, users []*funds.User) error {
+func (c *bridgedCluster) moveFunds(ctx context.Context, users []*bridgeload.User) error {
 	stop := make(chan struct{})
 	failures := make([]error, len(users))
 	var running sync.WaitGroup
@@ -186,7 +186,7 @@ func (c *bridgedCluster) awaitAudit(
 }
 
 // checkFunds compares the two chains with each other, and with the users' records.
-func (c *bridgedCluster) checkFunds(users []*funds.User) {
+func (c *bridgedCluster) checkFunds(users []*bridgeload.User) {
 	l := c.lab
 	audit, err := c.awaitAudit(l.Context(), "the execution of all events", func(a *bridge.Audit) bool {
 		return a.Executed == a.Events

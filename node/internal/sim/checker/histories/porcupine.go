@@ -73,8 +73,8 @@ func model(members int) porcupine.Model {
 //
 // Rejected payments have no effect and are ignored. A payment with an unknown outcome may have taken effect at any
 // later time, or never; the chain is consulted only to determine whether it did.
-func CheckLinearizable(ops []load.Op, groups, members int, c *judge.Chain, limit time.Duration) *judge.Verdict {
-	v := judge.NewVerdict("the history is linearizable, without use of the chain (porcupine)", "I13 I16")
+func CheckLinearizable(ops []load.Op, groups, members int, c *checker.Chain, limit time.Duration) *checker.Verdict {
+	v := checker.NewVerdict("the history is linearizable, without use of the chain (porcupine)", "I13 I16")
 	byGroup := make([][]porcupine.Operation, groups)
 	count := 0
 	for _, op := range ops {
@@ -113,8 +113,8 @@ func CheckLinearizable(ops []load.Op, groups, members int, c *judge.Chain, limit
 			v.Fail("I13: the history of group %d (%d operations) has no linearization", g, len(history))
 			done++
 		case porcupine.Unknown:
-			if v.Result == judge.Pass {
-				v.Result = judge.Incomplete
+			if v.Result == checker.Pass {
+				v.Result = checker.Incomplete
 			}
 		}
 	}

@@ -1,4 +1,4 @@
-// Package histories contains the two checks that are kept out of package judge so that they are not linked into the
+// Package histories contains the two checks that are kept out of package checker so that they are not linked into the
 // baton binary: the trace check, which depends on the simulator, and the linearizability check, which depends on
 // porcupine.
 package histories
@@ -60,29 +60,29 @@ var traceInvariants = []struct {
 
 // CheckTraces runs the simulator's invariant checker over the traces of every cluster that has run the chain. All
 // invariants must hold within each cluster. Across recoveries, every committed or signed block must be in chain c,
-// unless it was reported as possibly lost. c may be nil if the chain is unknown. apps are as in [judge.CheckChains].
-func CheckTraces(g *chain.Genesis, all []*judge.History, c *judge.Chain, apps ...chain.App) ([]*judge.Verdict, error) {
-	genesis, err := judge.GenesisBlock(g, apps...)
+// unless it was reported as possibly lost. c may be nil if the chain is unknown. apps are as in [checker.CheckChains].
+func CheckTraces(g *chain.Genesis, all []*checker.History, c *checker.Chain, apps ...chain.App) ([]*checker.Verdict, error) {
+	genesis, err := checker.GenesisBlock(g, apps...)
 	if err != nil {
 		return nil, err
 	}
 	var violations []string
 	total := protocol.Coverage{}
-	checker := protocol.NewChecker(genesis)
+	invariants := protocol.NewChecker(genesis)
 	for _, h := range all {
 		if f := h.Formation; f != nil {
-			checker = checker.Recovered(f.Term, replication.Ref(f.Final))
+			invariants = invariants.Recovered(f.Term, replication.Ref(f.Final))
 		}
-		checker.Valid = func(b *block.Block) bool { return h.Kept(c, b.Header.Height, b.Hash()) }
+		invariants.Valid = func(b *block.Block) bool { return h.Kept(c, b.Header.Height, b.Hash()) }
 		events := trace.Merge(h.Traces...)
-		count, err := protocol.Replay(checker, events)
+		count, err := protocol.Replay(invariants, events)
 		if err != nil {
 			return nil, fmt.Errorf("replay the traces: %w", err)
 		}
 		for kind, n := range count {
 			total[kind] += n
 		}
-		violations = append(violations, checker.Violations()...)
+		violations = append(violations, invariants.Violations()...)
 		for i := range events {
 			e := &events[i]
 			name := map[trace.Kind]string{trace.KindCommitted: "I8", trace.KindSigned: "I10"}[e.Kind]
@@ -122,11 +122,11 @@ func readTrace(path string) ([]trace.Event, error) {
 }
 
 // byInvariant returns one verdict for each invariant and a last one for all other violations.
-func byInvariant(violations []string, count protocol.Coverage) []*judge.Verdict {
-	var out []*judge.Verdict
-	known := map[string]*judge.Verdict{}
+func byInvariant(violations []string, count protocol.Coverage) []*checker.Verdict {
+	var out []*checker.Verdict
+	known := map[string]*checker.Verdict{}
 	for _, o := range traceInvariants {
-		v := judge.NewVerdict("traces: "+o.text, o.name)
+		v := checker.NewVerdict("traces: "+o.text, o.name)
 		var seen []string
 		for _, k := range o.needs {
 			if count[k] == 0 {
@@ -138,7 +138,7 @@ func byInvariant(violations []string, count protocol.Coverage) []*judge.Verdict 
 		known[o.name] = v
 		out = append(out, v)
 	}
-	rest := judge.NewVerdict("traces: no other errors", "alarms")
+	rest := checker.NewVerdict("traces: no other errors", "alarms")
 	for _, text := range violations {
 		name, _, _ := strings.Cut(text, ":")
 		if v := known[name]; v != nil {
