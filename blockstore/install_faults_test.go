@@ -19,7 +19,7 @@ func TestMutationInstallReleasesLockEarly(t *testing.T) {
 		s.release()
 		t.Logf("%s: %v", name, <-result)
 		cp := mustCheckpoint(t, s.Store)
-		if err := s.CheckState(cp); cp.Height != 50 || err == nil {
+		if err := s.WalkState(cp, nil, func([]byte, int) error { return nil }); cp.Height != 50 || err == nil {
 			t.Errorf("%s: the state of block %d is whole", name, cp.Height)
 		}
 	}

@@ -22,14 +22,9 @@ func (s *Store) StateDamaged() (bool, error) {
 	return marked, err
 }
 
-// CheckState reads and verifies every state node of checkpoint c. It returns an error, such as a
-// [*merkle.CorruptionError], for the first missing or corrupt node.
-func (s *Store) CheckState(c Checkpoint) error {
-	return s.WalkState(c, nil, func([]byte, int) error { return nil })
-}
-
-// WalkState is like CheckState, but skips the nodes before tree position from (see [merkle.Map.Walk]). It calls visit
-// with the position and size of each intact node, and stops if visit returns an error. visit may retain pos.
+// WalkState reads and verifies the state nodes of checkpoint c, starting at tree position from (see [merkle.Map.Walk]).
+// It returns an error, such as a [*merkle.CorruptionError], for the first missing or corrupt node. It calls visit with
+// the position and size of each intact node, and stops if visit returns an error. visit may retain pos.
 func (s *Store) WalkState(c Checkpoint, from []byte, visit func(pos []byte, size int) error) error {
 	m, err := merkle.Load(s, c.Root, c.RootNode, merkle.WithCacheBytes(0))
 	if err != nil {

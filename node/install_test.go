@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/internal/catchup"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -147,7 +148,7 @@ func TestInstallOnSlowDisk(t *testing.T) {
 		}
 		c.caughtUp(away, 36)
 		cp, _ := n.store.Checkpoint()
-		if err := n.store.CheckState(cp); err != nil || cp.Height < 20 {
+		if err := storetest.CheckState(n.store, cp); err != nil || cp.Height < 20 {
 			t.Errorf("the state of block %d: %v", cp.Height, err)
 		}
 	})

@@ -241,7 +241,7 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 				c.start(who)
 				cp, ok := c.nodes[who].store.Checkpoint()
 				if ok {
-					if err := c.nodes[who].store.CheckState(cp); err != nil {
+					if err := storetest.CheckState(c.nodes[who].store, cp); err != nil {
 						t.Error(err)
 					}
 				}

@@ -42,31 +42,6 @@ func (n *Node) RemoveKey(key []byte) error {
 	})
 }
 
-// SetKeys replaces all of the node's gossip keys in one call, which is convenient for programs that keep their keys in
-// a file. The first key is used for encryption, and all keys are accepted for decryption. If any key is invalid,
-// nothing changes. See InstallKey for how to rotate a cluster's key.
-func (n *Node) SetKeys(keys [][]byte) error {
-	if len(keys) == 0 {
-		return fmt.Errorf("set keys: %w", ErrNoKeyring)
-	}
-	for i, k := range keys {
-		if slices.ContainsFunc(keys[:i], func(other []byte) bool { return bytes.Equal(other, k) }) {
-			return fmt.Errorf("set keys: key %d is a duplicate", i+1)
-		}
-		if !keySize(len(k)) {
-			return fmt.Errorf("set keys: key %d has %d bytes: must be 16, 24 or 32", i+1, len(k))
-		}
-	}
-	return n.withKeyring("set keys", func(r *memberlist.Keyring) error {
-		for _, k := range keys {
-			if err := r.AddKey(k); err != nil {
-				return err
-			}
-		}
-		return keepKeys(r, keys)
-	})
-}
-
 // keepKeys removes every key except keys from the ring, and makes keys[0] the primary key. The ring must already
 // contain all of keys. Removing a key from the middle would shift the later keys in place while other goroutines are
 // using them to decrypt packets. So we first move the keys that stay to the front with UseKey, and then remove the
@@ -74,11 +49,7 @@ func (n *Node) SetKeys(keys [][]byte) error {
 func keepKeys(r *memberlist.Keyring, keys [][]byte) error {
 	all := r.GetKeys()
 	if same := slices.EqualFunc(all[:min(len(keys), len(all))], keys, bytes.Equal); !same {
-		order := slices.Backward(keys)
-		if len(all) == len(keys) {
-			order = slices.Backward(keys[:1]) // no key is removed, so the order of the rest does not matter
-		}
-		for _, k := range order {
+		for _, k := range slices.Backward(keys) {
 			if err := r.UseKey(k); err != nil {
 				return err
 			}

@@ -62,36 +62,6 @@ func TestKeyIsChangedWithoutStopping(t *testing.T) {
 	}
 }
 
-// TestKeysAreSet rotates the keys with SetKeys, as a config reload would, while the cluster is exchanging messages.
-func TestKeysAreSet(t *testing.T) {
-	g := newGossipCluster(t)
-	for _, id := range g.ids {
-		g.start(id, g.config(id))
-	}
-	ctx := bounded(t)
-	old, next, third := bytes.Repeat([]byte{7}, 32), bytes.Repeat([]byte{9}, 32), bytes.Repeat([]byte{5}, 16)
-	for _, keys := range [][][]byte{{old, third, next}, {next, old, third}, {next}} {
-		for _, id := range g.ids {
-			if err := g.nodes[id].SetKeys(keys); err != nil {
-				t.Fatal(err)
-			}
-			eventually(t, "a majority answers", func() bool { return g.nodes[g.leader()].Round(ctx) == nil })
-		}
-	}
-	ring := g.nodes["a"].transport.(*gossip).ring
-	for name, bad := range map[string][][]byte{
-		"none": nil, "short": {next, []byte("short")},
-		"twice": {next, old, old},
-	} {
-		if err := g.nodes["a"].SetKeys(bad); err == nil {
-			t.Errorf("%s was accepted", name)
-		}
-		if keys := ring.GetKeys(); len(keys) != 1 || !bytes.Equal(keys[0], next) {
-			t.Errorf("%s: the ring is %x now", name, keys)
-		}
-	}
-}
-
 // A packet is decrypted with the keys that existed when it arrived, even if a key is removed concurrently. So the slice
 // of keys that a reader got from the keyring must never change. The keyring's own removal method would fail both this
 // comparison and the race detector.
@@ -193,7 +163,7 @@ func TestNoKeyring(t *testing.T) {
 	}
 	defer func() { _ = n.Close() }()
 	key := make([]byte, 16)
-	for _, err := range []error{n.InstallKey(key), n.UseKey(key), n.RemoveKey(key), n.SetKeys([][]byte{key})} {
+	for _, err := range []error{n.InstallKey(key), n.UseKey(key), n.RemoveKey(key)} {
 		if !errors.Is(err, ErrNoKeyring) {
 			t.Errorf("%v", err)
 		}

@@ -100,7 +100,7 @@ func TestRebuildFromGenesis(t *testing.T) {
 				t.Errorf("archive %t: %d checkpoints, %v", archive, len(all), err)
 			}
 			for _, cp := range all {
-				if err := w.store.CheckState(cp); err != nil {
+				if err := storetest.CheckState(w.store, cp); err != nil {
 					t.Error(err)
 				}
 			}
@@ -257,7 +257,7 @@ func TestRebuildWithCorruptTable(t *testing.T) {
 	w, cfg, _ := newRebuildFixture(t)
 	cp, _ := w.store.Checkpoint()
 	w.corruptOnDisk('n', uint64(cp.RootNode))
-	if err := w.store.CheckState(cp); !blockstore.IsTableCorrupt(err) {
+	if err := storetest.CheckState(w.store, cp); !blockstore.IsTableCorrupt(err) {
 		t.Errorf("reading the state: %v", err)
 	}
 	var log strings.Builder

@@ -47,3 +47,8 @@ func Write(tb testing.TB, s *blockstore.Store, b blockstore.Batch) {
 		tb.Fatal(err)
 	}
 }
+
+// CheckState verifies every state node of checkpoint c, and returns an error for the first missing or corrupt node.
+func CheckState(s *blockstore.Store, c blockstore.Checkpoint) error {
+	return s.WalkState(c, nil, func([]byte, int) error { return nil })
+}

@@ -70,7 +70,7 @@ func TestGrow(t *testing.T) {
 	}
 	for _, store := range stores {
 		cp, _ := store.Checkpoint()
-		if must(store.CheckState(cp)); cp.Root != st.Root() || cp.Seq < 2*blocks/3 {
+		if must(storetest.CheckState(store, cp)); cp.Root != st.Root() || cp.Seq < 2*blocks/3 {
 			t.Errorf("latest checkpoint: %+v", cp)
 		}
 	}
