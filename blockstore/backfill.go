@@ -13,7 +13,7 @@ var ErrNotParent = errors.New("blocks do not link to the oldest stored block")
 
 // ErrForked is returned by [Store.GapStart] and [Store.PrependBlocks] if the gap above a detached range has been
 // filled, but the hashes do not link. The range stays hidden, and no older blocks can be added.
-var ErrForked = errors.New("the blocks from before the snapshot install belong to a different fork")
+var ErrForked = errors.New("the blocks stored before the snapshot was installed belong to a different fork")
 
 // GapStart returns the lowest height that must be backfilled in order to connect [Store.Base] to the highest detached
 // range, or 1 if there is no such range. It returns [ErrForked] if the range has turned out not to link.
@@ -77,7 +77,8 @@ func (s *Store) fillGap(finals []block.Final) error {
 		b := f.Block
 		hash := b.Hash()
 		if h--; h == 0 || b.Header.Height != h || hash != want {
-			return fmt.Errorf("block %d/%s, want %d/%s: %w", b.Header.Height, hash, h, want, ErrNotParent)
+			return fmt.Errorf("got block %d with hash %s, expected block %d with hash %s: %w",
+				b.Header.Height, hash, h, want, ErrNotParent)
 		}
 		w.setFinal(f)
 		if f.CTerm != 0 {
@@ -91,7 +92,8 @@ func (s *Store) fillGap(finals []block.Final) error {
 			return err
 		}
 		if genesis != want {
-			return fmt.Errorf("parent of block 1 is %s, but genesis is %s: %w", want, genesis, ErrNotParent)
+			return fmt.Errorf("block 1 has parent hash %s, but the genesis block has hash %s: %w",
+				want, genesis, ErrNotParent)
 		}
 	}
 	hi.moveBase(finals[0].Block)

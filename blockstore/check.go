@@ -15,7 +15,7 @@ import (
 
 // ErrFilesLost is returned by [Store.Check] if another process has deleted or replaced files of an open store. The
 // store keeps working through its open file descriptors, but the data in those files is lost when it closes.
-var ErrFilesLost = errors.New("files of the running node were deleted or replaced")
+var ErrFilesLost = errors.New("data files were deleted or replaced while the node was running")
 
 // Check detects problems that ordinary reads and writes may never report. It returns:
 //

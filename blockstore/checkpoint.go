@@ -109,12 +109,12 @@ func (s *Store) SaveState(ctx context.Context, m *merkle.Map, height block.Heigh
 	error,
 ) {
 	if err := s.maintenance.LockContext(ctx); err != nil {
-		return Checkpoint{}, fmt.Errorf("checkpoint at %d: %w", height, err)
+		return Checkpoint{}, fmt.Errorf("checkpoint at height %d: %w", height, err)
 	}
 	defer s.maintenance.Unlock()
 	c, err := s.saveState(ctx, m, height, hash)
 	if err != nil {
-		return Checkpoint{}, fmt.Errorf("checkpoint at %d: %w", height, err)
+		return Checkpoint{}, fmt.Errorf("checkpoint at height %d: %w", height, err)
 	}
 	return c, nil
 }

@@ -11,9 +11,9 @@ import (
 
 var (
 	// ErrSuperseded is returned by [Store.SaveState] for a state that is older than the latest checkpoint.
-	ErrSuperseded = errors.New("a newer state is stored")
+	ErrSuperseded = errors.New("a newer state is already stored")
 	// ErrNotFound is returned when the store has no such block, signature, state node or record.
-	ErrNotFound = errors.New("not in the store")
+	ErrNotFound = errors.New("not found in the store")
 	// ErrPruned is returned for a block below [Store.Base], which was pruned or awaits the backfill. It wraps
 	// ErrNotFound.
 	ErrPruned = fmt.Errorf("pruned: %w", ErrNotFound)

@@ -121,13 +121,11 @@ func (k formats) check(f dirFormat) error {
 	}
 	switch {
 	case f.to > k.newest:
-		return fmt.Errorf(
-			"data directory has format %s, but this binary supports %s: install a newer binary, or %s", f, known,
-			ReinitHint)
+		return fmt.Errorf("data directory has format %s, but this binary supports %s: install a newer binary",
+			f, known)
 	case f.from < k.oldest():
-		return fmt.Errorf(
-			"data directory has format %s, but this binary supports %s: run an intermediate release first, or %s",
-			f, known, ReinitHint)
+		return fmt.Errorf("data directory has format %s, but this binary supports %s: run an intermediate release first",
+			f, known)
 	}
 	return nil
 }

@@ -9,8 +9,7 @@ import (
 )
 
 // ErrImporting is returned by commands that open a data directory in which an import was started but not finished.
-var ErrImporting = errors.New(
-	"the import into this directory is incomplete: run the same import again, or import into another directory")
+var ErrImporting = errors.New("the import into this directory is incomplete: run the same import again")
 
 // ImportState records whether the chain in a data directory was imported, which restricts how a node may use it.
 type ImportState byte

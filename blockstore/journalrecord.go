@@ -175,7 +175,7 @@ func decodeJournalRecord(b []byte) (*journalRecord, error) {
 		return v
 	}
 	if v := u32(); v != recordVersion {
-		return nil, fmt.Errorf("journal has version %d, this binary reads version %d: %w", v, recordVersion,
+		return nil, fmt.Errorf("journal has version %d, but this binary reads version %d: %w", v, recordVersion,
 			errVersion)
 	}
 	var r journalRecord

@@ -121,10 +121,12 @@ func checkTail(db database, st *summary) ([]*block.Block, error) {
 	case !st.hasGenesis && m.tip.IsZero():
 		return nil, checkNoBlocks(db) // no chain yet, although the directory may contain election hard state
 	case !st.hasGenesis || m.tip.IsZero():
-		return nil, corrupt("check tail", m.height, "commit present %t, chain ends at %d %s", st.hasGenesis, m.height,
-			m.tip)
+		return nil, corrupt("check tail", m.height,
+			"commit record (present: %t) is inconsistent with the chain tip at height %d with hash %s",
+			st.hasGenesis, m.height, m.tip)
 	case st.commit.Height > m.height:
-		return nil, corrupt("check tail", m.height, "commit is at %d, tip at %d", st.commit.Height, m.height)
+		return nil, corrupt("check tail", m.height, "commit height %d is above the chain tip at height %d",
+			st.commit.Height, m.height)
 	}
 	if st.missingTail == nil {
 		if err := checkEnd(db, m.height); err != nil {
@@ -147,15 +149,18 @@ func checkTail(db database, st *summary) ([]*block.Block, error) {
 		}
 		switch {
 		case h == st.commit.Height && b.Hash() != st.commit.Hash:
-			return nil, corrupt("check tail", h, "committed %s, stored %s", st.commit.Hash, b.Hash())
+			return nil, corrupt("check tail", h, "the commit record has hash %s, but the stored block has hash %s",
+				st.commit.Hash, b.Hash())
 		case h > st.commit.Height && b.Header.Parent != parent:
-			return nil, corrupt("check tail", h, "parent is %s, but previous block is %s", b.Header.Parent, parent)
+			return nil, corrupt("check tail", h, "parent hash is %s, but the previous block has hash %s",
+				b.Header.Parent, parent)
 		}
 		parent = b.Hash()
 		tail = append(tail, b)
 	}
 	if parent != st.position.tip {
-		return nil, corrupt("check tail", m.height, "tip is %s, position says %s", parent, m.tip)
+		return nil, corrupt("check tail", m.height, "the last block has hash %s, but the position record has hash %s",
+			parent, m.tip)
 	}
 	if st.missingTail != nil {
 		return tail, st.missingTail.readAboveTip(db, st.position.height)
@@ -195,14 +200,14 @@ func loadIndexed(db database, h block.Height) (*block.Block, error) {
 		return nil, missingAsDamage(h, err)
 	}
 	if hash != b.Hash() {
-		return nil, corrupt("check tail", h, "hash index says %s, block is %s", hash, b.Hash())
+		return nil, corrupt("check tail", h, "the hash index contains %s, but the block has hash %s", hash, b.Hash())
 	}
 	at, err := read(db, "check tail", hashKey(spaceHeight, hash), decodeHeight)
 	if err != nil {
 		return nil, missingAsDamage(h, err)
 	}
 	if at != h {
-		return nil, corrupt("check tail", h, "height index says %d", at)
+		return nil, corrupt("check tail", h, "the height index maps this block to height %d", at)
 	}
 	return b, nil
 }
@@ -214,7 +219,7 @@ func checkTxIndex(db database, op string, tx block.Hash, h block.Height, index i
 		return missingAsDamage(h, err)
 	}
 	if r != (txRef{height: h, index: uint32(index)}) {
-		return corrupt(op, h, "transaction %s is indexed at %d/%d", tx, r.height, r.index)
+		return corrupt(op, h, "transaction %s is wrongly indexed at height %d, position %d", tx, r.height, r.index)
 	}
 	return nil
 }

@@ -152,7 +152,7 @@ func TestCrashDuringMigration(t *testing.T) {
 func TestNewerFormatIsNotTouched(t *testing.T) {
 	fs, _ := goodDir(t)
 	for text, want := range map[string]string{
-		"6\n":   "data directory has format 6, but this binary supports 4: install a newer binary, or " + ReinitHint,
+		"6\n":   "data directory has format 6, but this binary supports 4: install a newer binary",
 		"4>5\n": "data directory has format 4>5, but this binary supports 4: install a newer binary",
 		"3\n":   "data directory has format 3, but this binary supports 4: run an intermediate release first",
 		"x\n":   `file format contains "x\n", want a number such as 4`,

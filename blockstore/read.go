@@ -52,7 +52,7 @@ func (s *Store) Base() block.Height { return s.summary.Load().history.base }
 // the block in between; see publishBase.
 func (s *Store) checkBase(h block.Height) error {
 	if hi := &s.summary.Load().history; hi.hides(h) {
-		return fmt.Errorf("block %d, oldest available is %d: %w", h, hi.base, ErrPruned)
+		return fmt.Errorf("block %d is below the oldest available block %d: %w", h, hi.base, ErrPruned)
 	}
 	return nil
 }
@@ -142,7 +142,7 @@ func (s *Store) HashAt(h block.Height) (block.Hash, error) {
 	st := s.summary.Load()
 	switch {
 	case !st.hasGenesis || h > st.position.height:
-		return block.Hash{}, fmt.Errorf("hash at %d: %w", h, ErrNotFound)
+		return block.Hash{}, fmt.Errorf("hash of block %d: %w", h, ErrNotFound)
 	case h == st.position.height:
 		return st.position.tip, nil
 	case h == st.commit.Height:

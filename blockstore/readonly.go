@@ -198,7 +198,8 @@ func (r *Reader) Block(h block.Height) (*block.Block, error) {
 	}
 	b, err := loadIndexed(r.db, h)
 	if err == nil && h == r.state.commit.Height && b.Hash() != r.state.commit.Hash {
-		err = corrupt("read block", h, "committed %s, stored %s", r.state.commit.Hash, b.Hash())
+		err = corrupt("read block", h, "the commit record has hash %s, but the stored block has hash %s",
+			r.state.commit.Hash, b.Hash())
 	}
 	return b, err
 }

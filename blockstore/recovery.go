@@ -67,7 +67,7 @@ func planRecovery(found *journalScan, directory dirID, pos groupRecord) (recover
 		return f, corrupt("check journal", 0, "the journal has no readable record (%w)", found.reason())
 	}
 	if n.directory != directory || found.foreign != nil {
-		return f, corrupt("check journal", 0, "the journal belongs to directory %x, this is directory %x",
+		return f, corrupt("check journal", 0, "the journal belongs to directory %x, but this is directory %x",
 			n.directory, directory)
 	}
 	if found.bytes < 2*int(n.mirrorBytes) { // a truncated file may still yield a record from the first mirror
@@ -81,14 +81,16 @@ func planRecovery(found *journalScan, directory dirID, pos groupRecord) (recover
 	case pos.seq == n.seq:
 		if promised != n.position {
 			return f, corrupt("check journal", n.position.height,
-				"after group %d the database is at %d %s in term %d, the journal at %d %s in term %d",
+				"after write group %d, the database is at block %d (%s) in term %d, but the journal is at block %d "+
+					"(%s) in term %d",
 				pos.seq, promised.height, promised.tip, promised.syncedTerm, n.position.height, n.position.tip,
 				n.position.syncedTerm)
 		}
 	case pos.seq > n.seq:
 		if n.seq+1 < pos.from {
 			return f, corrupt("check journal", n.position.height,
-				"the journal ends at group %d and the database at %d, but the journal previously contained group %d",
+				"the journal ends at write group %d and the database at group %d, but the journal previously "+
+					"contained group %d",
 				n.seq, pos.seq, pos.from-1)
 		}
 	default:
@@ -98,7 +100,8 @@ func planRecovery(found *journalScan, directory dirID, pos groupRecord) (recover
 		}
 		if pos.seq+1 < n.firstUnsynced {
 			return f, corrupt("check journal", n.position.height,
-				"the database ends at group %d and the journal at %d: groups that were synced to both are missing",
+				"the database ends at write group %d and the journal at group %d: writes that were synced to "+
+					"both are missing",
 				pos.seq, n.seq)
 		}
 		f.incomplete = true
@@ -124,7 +127,7 @@ func openConsistent(db *pebble.DB, fs vfs.FS, dir string, found *journalScan, o 
 	}
 	if empty {
 		if found.used() {
-			return nil, corrupt("check journal", 0, "the database is empty, the journal is at height %d",
+			return nil, corrupt("check journal", 0, "the database is empty, but the journal is at height %d",
 				found.newest.position.height)
 		}
 		return initialize(db, fs, dir, o)
@@ -182,12 +185,12 @@ func (f *recoveryPlan) apply(b *pebble.Batch) error {
 			err = b.Apply(&group, nil)
 		}
 		if err != nil {
-			return fmt.Errorf("restore group %d: %w", c.seq, err)
+			return fmt.Errorf("restore write group %d: %w", c.seq, err)
 		}
 	}
 	if f.incomplete {
 		if err := f.keepPromises(b); err != nil {
-			return fmt.Errorf("keep the promises of group %d: %w", f.newest.seq, err)
+			return fmt.Errorf("restore the hard state of write group %d: %w", f.newest.seq, err)
 		}
 	}
 	return nil
@@ -238,7 +241,7 @@ func (f *recoveryPlan) checkPromises(db database) error {
 	}
 	if !bytes.Equal(election, f.newest.election) || nacked != f.newest.nacked {
 		return corrupt("check journal", f.newest.position.height,
-			"after group %d the database's hard state differs from the journal's: older writes are missing",
+			"after write group %d, the database's hard state differs from the journal's: older writes are missing",
 			pos.seq)
 	}
 	return nil

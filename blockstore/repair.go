@@ -9,7 +9,7 @@ import (
 
 // ErrNotOurs is returned by [Store.RepairBlock] if the given block is not the local chain's committed block at that
 // height.
-var ErrNotOurs = errors.New("block does not match the local chain at that height")
+var ErrNotOurs = errors.New("block does not match the local chain")
 
 // TrustedHash returns the hash that the committed block at height h must have, without relying on that block. It takes
 // the hash from the commit record or from the next block's parent hash, and falls back to the hash index only if the
@@ -18,11 +18,11 @@ func (s *Store) TrustedHash(h block.Height) (block.Hash, error) {
 	st := s.summary.Load()
 	switch {
 	case !st.hasGenesis || h > st.commit.Height:
-		return block.Hash{}, fmt.Errorf("hash at %d: %w", h, ErrNotFinal)
+		return block.Hash{}, fmt.Errorf("hash of block %d: %w", h, ErrNotFinal)
 	case h == st.commit.Height:
 		return st.commit.Hash, nil
 	case st.history.hides(h):
-		return block.Hash{}, fmt.Errorf("hash at %d: %w", h, ErrPruned)
+		return block.Hash{}, fmt.Errorf("hash of block %d: %w", h, ErrPruned)
 	}
 	if above, err := loadIndexed(s.db, h+1); err == nil {
 		return above.Header.Parent, nil
@@ -33,7 +33,8 @@ func (s *Store) TrustedHash(h block.Height) (block.Hash, error) {
 	if err := s.checkBase(h); err != nil {
 		return block.Hash{}, err
 	}
-	return block.Hash{}, corrupt("find hash", h, "hash index and next block are both corrupt: repair that block first")
+	return block.Hash{}, corrupt("find hash", h,
+		"the hash index and the next block are both corrupt, so the next block must be repaired first")
 }
 
 // CheckBlock reads and verifies everything stored for the committed block at height h, whose hash must be want: the
@@ -59,7 +60,7 @@ func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signe
 		return nil, missingAsDamage(h, err)
 	}
 	if b.Hash() != want {
-		return nil, corrupt("check block", h, "the block is %s, the chain has %s", b.Hash(), want)
+		return nil, corrupt("check block", h, "the stored block has hash %s, expected %s", b.Hash(), want)
 	}
 	if _, err := loadIndexed(s.db, h); err != nil {
 		return b, err
@@ -97,7 +98,7 @@ func (s *Store) RepairBlock(f block.Final, want block.Hash) error {
 	st := s.summary.Load()
 	switch {
 	case hash != want:
-		return fmt.Errorf("repair block %d with %s, the chain has %s: %w", h, hash, want, ErrNotOurs)
+		return fmt.Errorf("repair block %d: the replacement has hash %s, expected %s: %w", h, hash, want, ErrNotOurs)
 	case h > st.commit.Height || h == st.commit.Height && hash != st.commit.Hash:
 		return fmt.Errorf("repair block %d: %w", h, ErrNotOurs)
 	case st.history.hides(h):

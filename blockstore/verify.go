@@ -191,13 +191,14 @@ func (v *verifier) checkRanges(ranges []Range) {
 func (v *verifier) checkBlock(h block.Height, b, below *block.Block) {
 	switch {
 	case h == 0 && !v.genesis.IsZero() && b.Hash() != v.genesis:
-		v.rep.problem(corrupt("verify genesis", h, "hash is %s, the genesis file gives %s", b.Hash(), v.genesis))
+		v.rep.problem(corrupt("verify genesis", h, "block 0 has hash %s, but the genesis file produces %s",
+			b.Hash(), v.genesis))
 	case h == 0 && !b.Header.Parent.IsZero():
-		v.rep.problem(corrupt("verify genesis", h, "genesis has a parent"))
+		v.rep.problem(corrupt("verify genesis", h, "the genesis block has a parent hash"))
 	case h == 0 || below == nil:
 	case b.Header.Parent != below.Hash():
-		v.rep.problem(corrupt("verify block", h, "parent is %s, but previous block is %s", b.Header.Parent,
-			below.Hash()))
+		v.rep.problem(corrupt("verify block", h, "parent hash is %s, but the previous block has hash %s",
+			b.Header.Parent, below.Hash()))
 	case b.Header.TimeMs < below.Header.TimeMs:
 		v.rep.problem(corrupt("verify block", h, "timestamp is earlier than the parent's"))
 	case b.Header.ChainID != below.Header.ChainID:
@@ -242,8 +243,8 @@ func (v *verifier) checkCertificate(h block.Height, b *block.Block) {
 		v.rep.problem(atHeight(h, err))
 	case term == 0: // a repair replaced a corrupt certificate with 0
 	case term < b.Header.Term || h == 0:
-		v.rep.problem(corrupt("verify certificate", h, "committed in term %d, proposed in term %d", term,
-			b.Header.Term))
+		v.rep.problem(corrupt("verify certificate", h, "commit term %d is invalid for a block proposed in term %d",
+			term, b.Header.Term))
 	}
 }
 
@@ -267,7 +268,7 @@ func (v *verifier) checkCounts(st *summary) error {
 			continue
 		}
 		if got != c.want && st.missingTail == nil {
-			v.rep.problem(corrupt("verify index", 0, "%d %s are stored, the chain has %d", got, c.name, c.want))
+			v.rep.problem(corrupt("verify index", 0, "%d %s are stored, but the chain has %d", got, c.name, c.want))
 		}
 	}
 	for _, space := range []byte{spaceSignature, spaceCTerm} {
@@ -278,7 +279,8 @@ func (v *verifier) checkCounts(st *summary) error {
 			}
 		}
 		if got > 0 {
-			v.rep.problem(corrupt("verify index", st.commit.Height, "%d records %q are above the commit", got, space))
+			v.rep.problem(corrupt("verify index", st.commit.Height,
+				"%d records with key prefix %q are above the commit height", got, space))
 		}
 	}
 	return nil
@@ -303,7 +305,8 @@ func (v *verifier) chainHas(h block.Height, hash block.Hash, what string) {
 	if err != nil {
 		v.rep.problem(missingAsDamage(h, err))
 	} else if got != hash {
-		v.rep.problem(corrupt("verify "+what, h, "the record names %s, the chain has %s", hash, got))
+		v.rep.problem(corrupt("verify "+what, h, "the record refers to block %s, but the chain has block %s",
+			hash, got))
 	}
 }
 
@@ -313,8 +316,8 @@ func (v *verifier) checkState(c Checkpoint) error {
 	v.rep.Checkpoint = &c
 	v.chainHas(c.Height, c.Hash, "checkpoint")
 	if b, err := loadIndexed(v.db, c.Height); err == nil && b.Header.StateRoot != c.Root {
-		v.rep.problem(corrupt("verify state", c.Height, "checkpoint has root %s, but block has %s", c.Root,
-			b.Header.StateRoot))
+		v.rep.problem(corrupt("verify state", c.Height,
+			"the checkpoint has state root %s, but its block has state root %s", c.Root, b.Header.StateRoot))
 	}
 	m, err := merkle.Load(dbNodes{v.db}, c.Root, c.RootNode)
 	if err == nil {
@@ -342,14 +345,14 @@ func (v *verifier) olderStates(c Checkpoint, seen idSet) bool {
 		return false
 	}
 	if len(all) == 0 || all[len(all)-1] != c || uint64(len(all)) != c.Seq-all[0].Seq+1 {
-		v.rep.problem(corrupt("verify state", c.Height, "the list of %d checkpoints does not end with the latest",
-			len(all)))
+		v.rep.problem(corrupt("verify state", c.Height,
+			"the list of %d checkpoints does not end with the latest checkpoint", len(all)))
 	}
 	for _, old := range all[:max(len(all), 1)-1] { // seen skips the many nodes that checkpoints share
 		if b, err := loadIndexed(v.db, old.Height); err == nil &&
 			(b.Hash() != old.Hash || b.Header.StateRoot != old.Root) {
-			v.rep.problem(corrupt("verify state", old.Height, "checkpoint has root %s, but block has %s", old.Root,
-				b.Header.StateRoot))
+			v.rep.problem(corrupt("verify state", old.Height,
+				"the checkpoint has state root %s, but its block has state root %s", old.Root, b.Header.StateRoot))
 		}
 		if _, err := v.walk(old, seen); err != nil {
 			v.rep.problem(&CorruptionError{Op: "verify older state", Height: old.Height, Err: err})
@@ -410,7 +413,7 @@ func (v *verifier) checkRetired(c Checkpoint) (err error) {
 	stored, err := count(v.db, []byte{spaceNode}, seqKey(spaceNode, uint64(c.NextNode)))
 	if err == nil && stored != v.rep.StateNodes+v.rep.StaleNodes {
 		v.rep.problem(corrupt("verify retired nodes", c.Height,
-			"%d state nodes are stored, %d are in use and %d are listed as retired",
+			"%d state nodes are stored, but %d are in use and %d are listed as retired",
 			stored, v.rep.StateNodes, v.rep.StaleNodes))
 	}
 	if err := errors.Join(err, it.Error()); err != nil {

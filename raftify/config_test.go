@@ -64,9 +64,9 @@ func TestFilesOfTheOriginal(t *testing.T) {
 		"no bind_addr":    {[]string{bind, ""}, "set advertise_addr"},
 		"all interfaces":  {[]string{bind, `"bind_addr": "0.0.0.0",`}, "set advertise_addr"},
 		"advertised":      {[]string{bind, `"advertise_addr": "10.0.0.1:7946",`}, "10.0.0.1:7946 listens on 0.0.0.0"},
-		"only the others": {[]string{`"10.0.0.1:7946",`, ""}, `add "10.0.0.1:7946"`},
+		"only the others": {[]string{`"10.0.0.1:7946",`, ""}, `this node's address "10.0.0.1:7946"`},
 		"no encrypt":      {[]string{key, ""}, "openssl rand -hex 32"},
-		"expect 1":        {[]string{`"expect": 3`, `"expect": 1`}, "set it to 3"},
+		"expect 1":        {[]string{`"expect": 3`, `"expect": 1`}, "set expect to 3"},
 		"first of three":  {[]string{`"expect": 3`, `"expect": 1`, list, ""}, "set max_nodes to 1"},
 		"alone":           {[]string{": 3", ": 1", list, "", key, ""}, "one listens"},
 	} {

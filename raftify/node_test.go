@@ -263,8 +263,8 @@ func TestLostVotes(t *testing.T) {
 		if id, _ := c.after(settle); id != "" || c.ready("a") || c.ready("b") || c.ready("c") {
 			t.Errorf("%q runs the job, or a node is ready", id)
 		}
-		c.wantLog(`which loses the register" id=a unreachable=[] lost_directories=[b]`)
-		c.wantLog(`restart this node" id=b`)
+		c.wantLog(`raftify's README" id=a unreachable=[] lost_directories=[b]`)
+		c.wantLog(`still have their data" id=b`)
 		c.close(c.ids...)
 		c.after(time.Second)
 		c.log.Reset()

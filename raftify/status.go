@@ -125,14 +125,13 @@ func (n *Node) explainNoLeader(now core.Instant, c *core.Core) {
 	log := n.log.With("id", n.driver.ID(), "unreachable", silent)
 	switch voters := len(s.Cfg.Voters()); {
 	case voters == 0 && n.clusterExists.Load():
-		log.Warn("no leader: this node has an empty directory, and needs a leader to join the existing cluster. " +
-			"Check the logs of the nodes that still have their data. If no such node exists, restart this node")
+		log.Warn("no leader: this node has an empty directory, and needs a leader to join the existing cluster; " +
+			"check the logs of the nodes that still have their data")
 	case voters == 0:
 		log.Warn("no leader: bootstrapping requires all expected nodes, with the same peers and key")
 	case voters-len(lost) < s.Cfg.Majority():
-		log.Error("no leader can be elected any more: too many voters have lost their directories. "+
-			"If a disk is merely unmounted, mount it and restart its node. Otherwise stop all nodes, empty all "+
-			"directories, and start the nodes again, which loses the register", "lost_directories", lost)
+		log.Error("no leader can be elected any more: too many voters have lost their directories; "+
+			`see "Lost directories" in raftify's README`, "lost_directories", lost)
 	default:
 		log.Warn("no leader: an election needs a majority of the voters", "lost_directories", lost)
 	}

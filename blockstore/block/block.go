@@ -88,7 +88,7 @@ func Decode(data []byte) (*Block, error) {
 	}
 	r := &reader{buf: data}
 	if v := r.u8(); r.err == nil && v != encodingVersion {
-		return nil, fmt.Errorf("decode block: encoding version %d: %w", v, ErrMalformed)
+		return nil, fmt.Errorf("decode block: unsupported encoding version %d: %w", v, ErrMalformed)
 	}
 	b := &Block{size: len(data)}
 	if err := b.Header.decode(r); err != nil {
@@ -100,7 +100,7 @@ func Decode(data []byte) (*Block, error) {
 	}
 	b.Txs = txs
 	if root := TxRoot(txs); root != b.Header.TxRoot {
-		return nil, fmt.Errorf("decode block %d: transactions hash to %s, header says %s: %w",
+		return nil, fmt.Errorf("decode block %d: transaction root is %s, but the header contains %s: %w",
 			b.Header.Height, root, b.Header.TxRoot, ErrMalformed)
 	}
 	b.hash = b.Header.Hash()
@@ -111,7 +111,7 @@ func Decode(data []byte) (*Block, error) {
 func decodeTxs(r *reader, count int) ([]*Tx, error) {
 	const smallest = 4 + SignatureBytes
 	if count > len(r.buf)/smallest {
-		return nil, fmt.Errorf("%d transactions in %d bytes: %w", count, len(r.buf), ErrMalformed)
+		return nil, fmt.Errorf("%d transactions cannot fit in %d bytes: %w", count, len(r.buf), ErrMalformed)
 	}
 	if count == 0 {
 		if len(r.buf) != 0 {

@@ -34,7 +34,7 @@ const (
 
 var (
 	// ErrTooLarge is returned when a block, a payload, a string or the number of transactions exceeds its limit.
-	ErrTooLarge = errors.New("over the limit")
+	ErrTooLarge = errors.New("size limit exceeded")
 	// ErrMalformed is returned for an invalid block encoding: truncated input, trailing bytes, an unknown version,
 	// invalid UTF-8, or transactions that do not match the header.
 	ErrMalformed = errors.New("malformed block")
@@ -144,10 +144,10 @@ func (h *Header) decode(r *reader) error {
 	case v == layoutWithGenesis:
 		h.Genesis = r.hash()
 		if r.err == nil && h.Genesis.IsZero() {
-			return fmt.Errorf("header version %d without a genesis: %w", v, ErrMalformed)
+			return fmt.Errorf("header of version %d is missing the genesis hash: %w", v, ErrMalformed)
 		}
 	case r.err == nil && v != layoutPlain:
-		return fmt.Errorf("header version %d: %w", v, ErrMalformed)
+		return fmt.Errorf("unsupported header version %d: %w", v, ErrMalformed)
 	}
 	h.ChainID = r.text()
 	h.Height = Height(r.u64())

@@ -39,7 +39,7 @@ var (
 	// ErrKeyConflict is returned when two valid lists of processor keys diverge, and neither takes precedence over the
 	// other.
 	ErrKeyConflict = errors.New("the chain has two conflicting lists of processor keys, because a key leaked or a " +
-		"recovery lost a rotation; rotate with the root key to resolve the conflict")
+		"recovery lost a rotation; rotate the processor key with the root key")
 )
 
 // Key is an Ed25519 public key. Its text form is 64 hex digits.
@@ -154,7 +154,7 @@ func DecodeRotations(data []byte) (list []Rotation, err error) {
 			return nil, fmt.Errorf("decode rotations: %w", ErrTooLarge)
 		}
 		if v := r.u8(); v != rotationLayout {
-			return nil, fmt.Errorf("decode rotation: version %d: %w", v, ErrMalformed)
+			return nil, fmt.Errorf("decode rotation: unsupported version %d: %w", v, ErrMalformed)
 		}
 		var x Rotation
 		x.PublicKey = Key(r.hash())
@@ -231,7 +231,8 @@ func (s Signers) CheckGrant(genesis Hash, g *Grant) error {
 	case len(s.Rotations) >= MaxRotations:
 		return badRotation("the chain has reached the limit of %d rotations", MaxRotations)
 	case len(s.Rotations) >= MaxRotations-reservedRotations && g.Serial == newest.Serial:
-		return badRotation("after %d rotations only the root key can grant more", MaxRotations-reservedRotations)
+		return badRotation("after %d rotations, only the root key can grant another rotation",
+			MaxRotations-reservedRotations)
 	case used || !SafeKey(g.PublicKey) || slices.Contains(s.Root.PublicKeys, g.PublicKey):
 		return badRotation("key %s is already used or is unsafe", g.PublicKey)
 	case g.Serial < newest.Serial || g.Serial == newest.Serial && g.Serial > 0 && byRoot:
@@ -284,7 +285,8 @@ func (s Signers) Append(genesis Hash, r Rotation) (Signers, error) {
 		return s, badRotation("rotation height %d is not above the previous rotation's height %d", r.From, newest.From)
 	}
 	if !verify(r.PublicKey[:], s.acceptedBytes(genesis, r), r.Acceptance[:]) {
-		return s, badRotation("acceptance by key %s is invalid for this height and key list", r.PublicKey)
+		return s, badRotation("the acceptance signature of new key %s is invalid for this height and key list",
+			r.PublicKey)
 	}
 	s.Rotations = append(slices.Clip(s.Rotations), r)
 	return s, nil

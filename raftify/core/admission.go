@@ -127,8 +127,8 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 			next.Info = ch.Info
 		}
 		if len(next.Info) > MaxAdmissionInfoBytes {
-			return nil, fmt.Errorf("%w: info of %d bytes, at most %d", ErrTooManyAdmissions, len(next.Info),
-				MaxAdmissionInfoBytes)
+			return nil, fmt.Errorf("%w: admission info has %d bytes, the limit is %d",
+				ErrTooManyAdmissions, len(next.Info), MaxAdmissionInfoBytes)
 		}
 		if member {
 			next = memberAdmission(next)
@@ -146,7 +146,7 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 		})
 	}
 	if len(admissions) > MaxAdmissions {
-		return nil, fmt.Errorf("%w: %d, at most %d", ErrTooManyAdmissions, len(admissions), MaxAdmissions)
+		return nil, fmt.Errorf("%w: got %d, the limit is %d", ErrTooManyAdmissions, len(admissions), MaxAdmissions)
 	}
 	return admissions, nil
 }
@@ -158,19 +158,20 @@ func (c *Core) joinRefusal(m Message) string {
 	present, member := c.hs.Cfg.Member(m.From)
 	switch {
 	case admission.State == AdmissionRemoved:
-		return "it was removed: an operator must add it again"
+		return "the node was removed and must be added again by an operator"
 	case !member && len(c.hs.Cfg.Members) >= MaxMembers:
 		return fmt.Sprintf("the cluster already has the maximum of %d members: remove a member first",
 			len(c.hs.Cfg.Members))
 	case admission.State == 0 && !c.mem.configured[m.From]:
-		return "it is neither a configured peer nor added by an operator"
+		return "the node is not a configured peer and was not added by an operator"
 	case !member || !present.Voter:
 		// The sender displaces no voter. It may join even if it has been a member before, because the configuration
 		// that added it may have been lost with its leader (R26.10).
 	case m.ClusterID != (ClusterID{}) && admission.State != AdmissionInvited:
 		// The sender has a cluster id, so its directory has been a member, but another incarnation votes under its id
 		// now. An old directory must not displace its successor (R26.10).
-		return fmt.Sprintf("incarnation %v was replaced: an operator must add it again or empty its data directory",
+		return fmt.Sprintf(
+			"the node's data directory (incarnation %v) was replaced: restart the node with an empty data directory",
 			m.Inc)
 	}
 	return ""

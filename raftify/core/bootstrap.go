@@ -143,8 +143,8 @@ func (b *bootstrap) refuse(c *Core) error {
 	if !b.refused {
 		b.refused = true
 		c.event(Event{Kind: EventBootstrapRefused, Peer: b.heard.From, Detail: fmt.Sprintf(
-			"cluster %v already exists, so this node is waiting to join it. To bootstrap a new cluster instead, stop "+
-				"all nodes of the existing cluster and restart this node", b.heard.ClusterID)})
+			"cluster %v already exists, so this node is waiting to join instead of bootstrapping a new cluster",
+			b.heard.ClusterID)})
 	}
 	return dropped("cluster %v exists", b.heard.ClusterID)
 }
@@ -221,23 +221,23 @@ func (b *bootstrap) step(c *Core, now Instant, m Message) error {
 		return dropped("%v: this node has a configuration", m.Type)
 	}
 	if len(b.members) == 0 {
-		return dropped("%v: this node has no part in the bootstrap", m.Type)
+		return dropped("%v: this node does not take part in the bootstrap", m.Type)
 	}
 	if b.heardAny() {
 		return b.refuse(c)
 	}
 	if b.listens(c, now) {
-		return dropped("%v: this node listens for a cluster first", m.Type)
+		return dropped("%v: this node is still looking for an existing cluster", m.Type)
 	}
 	switch m.Type {
 	case MsgBootProbe:
 		if m.From != b.members[0] {
-			return dropped("probe from %s, only %s proposes", m.From, b.members[0])
+			return dropped("probe from %s, but only %s may propose a bootstrap", m.From, b.members[0])
 		}
 		c.send(m.From, Message{Type: MsgBootInfo, Addr: c.opt.Addr, Seq: b.ticket})
 	case MsgBootInfo:
 		if !b.proposer || !slices.Contains(b.members, m.From) || m.Inc == (Inc{}) {
-			return dropped("bootstrap info from %s", m.From)
+			return dropped("unexpected bootstrap info from %s", m.From)
 		}
 		b.infos[m.From] = Member{ID: m.From, Inc: m.Inc, Addr: m.Addr, Voter: true}
 		b.tickets[m.From] = m.Seq
@@ -254,10 +254,10 @@ func (b *bootstrap) step(c *Core, now Instant, m Message) error {
 // stepPromise counts a member's promise of the current proposal.
 func (b *bootstrap) stepPromise(c *Core, now Instant, m Message) error {
 	if !b.proposer || !b.isCurrentPromise(m) {
-		return dropped("promise of %s is not for the current proposal", m.From)
+		return dropped("promise from %s is not for the current proposal", m.From)
 	}
 	if want, ok := b.infos[m.From]; !ok || want.Inc != m.Inc {
-		return dropped("promise of another incarnation of %s", m.From)
+		return dropped("promise from another incarnation of %s", m.From)
 	}
 	b.promises[m.From] = true
 	b.finish(c, now)
@@ -278,20 +278,20 @@ func (b *bootstrap) isCurrentPromise(m Message) bool {
 func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	isFirstConfig := m.Cfg != nil && m.Cfg.Version == (ConfigVersion{Ver: 1})
 	if m.From != b.members[0] || !isFirstConfig || len(m.Cfg.Members) != len(b.members) {
-		return dropped("proposal from %s is not the bootstrap of this peer list", m.From)
+		return dropped("proposal from %s is not a valid bootstrap of this peer list", m.From)
 	}
 	cfg := NewConfig(m.Cfg.Version, m.Cfg.Members, m.Cfg.Admissions...)
 	for i, mem := range cfg.Members {
 		if mem.ID != b.members[i] || !mem.Voter {
-			return dropped("proposal of %s has other members than this node's peer list", m.From)
+			return dropped("members proposed by %s differ from this node's peer list", m.From)
 		}
 	}
 	if me, _ := cfg.Member(c.hs.ID); me.Inc != c.hs.Inc {
-		return dropped("proposal of %s has another incarnation of this node", m.From)
+		return dropped("proposal from %s lists another incarnation of this node", m.From)
 	}
 	// A ticket is valid for one proposal, so a delayed proposal cannot replace a newer promise (R26.2).
 	if m.Seq != b.ticket {
-		return dropped("proposal of %s is an old one", m.From)
+		return dropped("proposal from %s is outdated", m.From)
 	}
 	b.ticket++
 	if h := cfg.Hash(); c.hs.Promise != h {
@@ -311,9 +311,8 @@ func (b *bootstrap) unpromised(c *Core, h Header, cfg Configuration) error {
 		b.alarmed = true
 		c.event(Event{
 			Kind: EventAlarm, Peer: h.From, Seq: h.Boot,
-			Detail: "this data directory is older than the cluster that counts it as a voter, and may have been " +
-				"restored from a backup. This node will not participate until the directory is emptied, and will " +
-				"then join as a new member",
+			Detail: "the data directory is older than the cluster and may have been restored from a backup; this " +
+				"node cannot participate until the directory is replaced",
 		})
 	}
 	return dropped("configuration of a cluster that this node did not promise to join")

@@ -65,18 +65,18 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 		// The notice is false. Other nodes may not be sticky to this run any more, so its lease is not safe. They also
 		// ignore its messages from now on, so only a restart helps.
 		c.alarm(
-			"R23: this node is still running, but there is an exit notice for this run: are there two supervisors, " +
-				"or was the notice stolen?")
+			"R23: received an exit notice for this process, which is still running: check for a second supervisor or " +
+				"a stolen notice")
 		c.stepDown(now, "an exit notice for this run was received", 2)
 		return nil
 	}
 	m, ok := c.hs.Cfg.Member(d.ID)
 	if !ok || m.Inc != d.Inc {
-		return dropped("exit notice for %v, which is no member", d)
+		return dropped("exit notice for %v, which is not a member", d)
 	}
 	last := c.memoryOf(d.ID, d.Inc)
 	if d.shown().Lacks(HighWaterMark{ID: d.ID, Inc: d.Inc, Boot: last.Boot, Session: last.Session}) != "" {
-		return dropped("exit notice for %v, which has started again since", d)
+		return dropped("exit notice for %v, which has since restarted", d)
 	}
 	g, ok := c.exitedRuns[d.ID]
 	isNew := !ok || g.Inc != d.Inc || g.Boot < d.Boot
@@ -208,8 +208,8 @@ func (c *Core) fromExitedRun(now Instant, h Header) bool {
 	if now.SinceMin(g.at) >= c.timing.MinElection {
 		c.event(Event{
 			Kind: EventAlarm, Peer: h.From, Seq: h.Boot,
-			Detail: fmt.Sprintf("%s is still sending messages, but there is an exit notice for this run: did a "+
-				"process other than its supervisor send it?", h.From),
+			Detail: fmt.Sprintf("%s is still sending messages after its exit notice; a process other than its "+
+				"supervisor may have sent the notice", h.From),
 		})
 	}
 	return true

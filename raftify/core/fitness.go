@@ -6,7 +6,7 @@ import (
 )
 
 // ErrUnfit is returned by Transfer when the named target is not fit to lead.
-var ErrUnfit = errors.New("target is not fit to lead")
+var ErrUnfit = errors.New("transfer target is not fit to lead")
 
 // Fitness describes how well a node can lead, from the view of its application and its disk. Safety does not depend
 // on it. A leader that no voter can replace goes on, whatever its fitness.

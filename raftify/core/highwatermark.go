@@ -57,17 +57,17 @@ func (s HighWaterMark) Lacks(o HighWaterMark) string {
 		// Different directories are not comparable. Within one run a lower value is only a delayed message.
 		return ""
 	case s.Boot < o.Boot:
-		return fmt.Sprintf("it is run %d of this directory, but run %d was seen before", s.Boot, o.Boot)
+		return fmt.Sprintf("the boot number is %d, but previously reached %d", s.Boot, o.Boot)
 	case s.Boot == o.Boot:
 		// The sessions differ, so two processes have started from the same state of the directory.
-		return fmt.Sprintf("another run %d of this directory was seen before", o.Boot)
+		return fmt.Sprintf("boot number %d was already used by another process", o.Boot)
 	case s.Term < o.Term:
-		return fmt.Sprintf("it is in term %d, but was in term %d before", s.Term, o.Term)
+		return fmt.Sprintf("the term is %d, but previously reached %d", s.Term, o.Term)
 	case s.Cfg.Compare(o.Cfg) < 0:
-		return fmt.Sprintf("it has configuration %d.%d, but had %d.%d before", s.Cfg.CTerm, s.Cfg.Ver, o.Cfg.CTerm,
-			o.Cfg.Ver)
+		return fmt.Sprintf("the configuration version is %d.%d, but previously reached %d.%d",
+			s.Cfg.CTerm, s.Cfg.Ver, o.Cfg.CTerm, o.Cfg.Ver)
 	case s.Pos.Compare(o.Pos) < 0:
-		return fmt.Sprintf("it has data up to %d of term %d, but acknowledged %d of term %d before",
+		return fmt.Sprintf("the data ends at height %d in term %d, but the node acknowledged height %d in term %d",
 			s.Pos.Height, s.Pos.Synced, o.Pos.Height, o.Pos.Synced)
 	}
 	return ""
@@ -157,7 +157,7 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		// A refused run stays refused. It may have reached a higher term since, but what it has forgotten is still
 		// lost.
 		c.sendEvidence(m)
-		return dropped("run %d of %s does not count", s.Boot, s.ID)
+		return dropped("run %d of %s was rejected", s.Boot, s.ID)
 	case why != "" && slices.Contains(m.ended[:], s.run()):
 		// This is a delayed message of a run that once counted, and no reason for an alarm.
 		c.sendEvidence(m)
@@ -173,11 +173,11 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		c.dropAcks(s.ID)
 		c.event(Event{
 			Kind: EventAlarm, Peer: s.ID, Seq: s.Boot,
-			Detail: fmt.Sprintf("%s runs on a stale copy of its data directory: %s. "+
-				"It is ignored. Stop it, move its data directory aside and start it again", s.ID, why),
+			Detail: fmt.Sprintf("ignoring %s, whose data directory is a stale copy and must be replaced: %s",
+				s.ID, why),
 		})
 		c.sendEvidence(m)
-		return dropped("run %d of %s does not count: %s", s.Boot, s.ID, why)
+		return dropped("run %d of %s was rejected: %s", s.Boot, s.ID, why)
 	}
 	// A new run has appeared, and counts.
 	if !present {
@@ -215,7 +215,7 @@ func (c *Core) Acknowledged(h Header, pos Position) bool {
 // that directory (R3.4).
 func (c *Core) stepStatement(h Header, s Statement) error {
 	if s.ID != h.From || s.Inc != h.Inc || s.run() != (run{h.Boot, h.Session}) {
-		return dropped("%s sends a statement of another run", h.From)
+		return dropped("%s sent a statement from another run", h.From)
 	}
 	if err := c.checkRun(s.HighWaterMark); err != nil {
 		return err

@@ -29,14 +29,14 @@ func TestHighWaterMarkLacks(t *testing.T) {
 		"the same run, which grows":     {func(s *core.HighWaterMark) { s.Boot, s.Session, s.Term = 5, 50, 6 }, ""},
 		"another directory":             {func(s *core.HighWaterMark) { s.Inc, s.Boot = core.Inc{2}, 1 }, ""},
 		"another node":                  {func(s *core.HighWaterMark) { s.ID, s.Boot = "2", 1 }, ""},
-		"an earlier run":                {func(s *core.HighWaterMark) { s.Boot = 4 }, "run 5"},
-		"two runs of one number":        {func(s *core.HighWaterMark) { s.Boot = 5 }, "another run 5"},
-		"a lower term":                  {func(s *core.HighWaterMark) { s.Term = 6 }, "term 7"},
+		"an earlier run":                {func(s *core.HighWaterMark) { s.Boot = 4 }, "reached 5"},
+		"two runs of one number":        {func(s *core.HighWaterMark) { s.Boot = 5 }, "5 was already used"},
+		"a lower term":                  {func(s *core.HighWaterMark) { s.Term = 6 }, "reached 7"},
 		"an older configuration":        {func(s *core.HighWaterMark) { s.Cfg.Ver = 2 }, "6.3"},
-		"fewer blocks of the same term": {func(s *core.HighWaterMark) { s.Pos.Height = 99 }, "100 of term 6"},
+		"fewer blocks of the same term": {func(s *core.HighWaterMark) { s.Pos.Height = 99 }, "100 in term 6"},
 		"more blocks of an earlier term": {func(s *core.HighWaterMark) {
 			s.Pos = core.Position{Synced: 5, Height: 200}
-		}, "100 of term 6"},
+		}, "100 in term 6"},
 		"no configuration and no blocks": {func(s *core.HighWaterMark) {
 			s.Cfg, s.Pos = core.ConfigVersion{}, core.Position{}
 		}, "6.3"},

@@ -88,19 +88,19 @@ func (c *Core) sendJoins() {
 // members. Only the leader records the request (R26.9).
 func (c *Core) stepJoin(now Instant, m Message) error {
 	if !c.hasConfig() {
-		return dropped("join of %s: no configuration yet", m.From)
+		return dropped("join request from %s: this node has no configuration yet", m.From)
 	}
 	if m.ClusterID != (ClusterID{}) && m.ClusterID != c.hs.ClusterID {
-		return dropped("join of %s, which is of cluster %v", m.From, m.ClusterID)
+		return dropped("join request from %s, which belongs to cluster %v", m.From, m.ClusterID)
 	}
 	if m.Inc == (Inc{}) || m.Addr == "" {
-		return dropped("join of %s without an incarnation or address", m.From)
+		return dropped("join request from %s has no incarnation or address", m.From)
 	}
 	// A stale copy must not come back by joining under its old incarnation (R3.3).
 	last := c.memoryOf(m.From, m.Inc)
 	if c.shownBy(m.Header).Lacks(last.HighWaterMark) != "" {
 		c.sendEvidence(last)
-		return dropped("join of %s, boot %d after %d", m.From, m.Boot, last.Boot)
+		return dropped("join request from %s has boot number %d, but %d was already seen", m.From, m.Boot, last.Boot)
 	}
 	c.mem.announced = setBounded(c.mem.announced, m.From, announcedAddr{m.Inc, m.Addr})
 	cfg := c.durableCfg
@@ -148,11 +148,11 @@ func (c *Core) noteJoin(now Instant, m Message) uint64 {
 // not adopt the one in the answer: it enters the cluster only through enterCluster (R26.9).
 func (c *Core) stepJoinResp(now Instant, m Message) error {
 	if m.Cfg == nil || m.Cfg.Version.Ver == 0 || c.opt.Membership == nil {
-		return dropped("answer of %s without a configuration", m.From)
+		return dropped("join response from %s has no configuration", m.From)
 	}
 	if c.hasConfig() {
 		if m.ClusterID != c.hs.ClusterID {
-			return dropped("answer of cluster %v", m.ClusterID)
+			return dropped("join response from another cluster, %v", m.ClusterID)
 		}
 		if m.Cfg.Version.Compare(c.hs.Cfg.Version) > 0 {
 			c.adoptConfig(now, *m.Cfg)

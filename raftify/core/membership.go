@@ -11,22 +11,22 @@ import (
 var (
 	// ErrReconfiguring is returned by Reconfigure when the present configuration is not settled yet (R14), or a
 	// leadership transfer is in progress. Try again in a moment.
-	ErrReconfiguring = errors.New("the current configuration is not settled yet")
+	ErrReconfiguring = errors.New("a configuration change is still in progress")
 	// ErrUnsafe is returned by Reconfigure when the new voters that answer heartbeats are no majority.
 	ErrUnsafe = errors.New("the remaining responsive voters would not form a majority")
 	// ErrNotMember is returned by Reconfigure when there is no such member, or it has another incarnation.
 	ErrNotMember = errors.New("no such member")
 	// ErrNoChange is returned by Reconfigure when the change has no effect.
-	ErrNoChange = errors.New("the configuration already has this state")
+	ErrNoChange = errors.New("the configuration already contains this change")
 	// ErrNotCaughtUp is returned by Reconfigure when the learner to promote has not caught up (R17).
 	ErrNotCaughtUp = errors.New("the learner has not caught up")
 	// ErrStillVoter is returned by Reconfigure when a new incarnation is to be added while the old one is a voter.
 	// Demote the old one first (R26.10).
-	ErrStillVoter = errors.New("the old incarnation is a voter: demote it first")
+	ErrStillVoter = errors.New("the member's previous incarnation is still a voter: demote the member first")
 	// ErrTooManyMembers is returned by Reconfigure when the configuration has MaxMembers members already.
 	ErrTooManyMembers = errors.New("too many members")
 	// ErrSelf is returned by Reconfigure when the leader would lose its own vote. Transfer leadership first.
-	ErrSelf = errors.New("the leader stays a voter: transfer leadership first")
+	ErrSelf = errors.New("the leader cannot be demoted or removed: transfer leadership first")
 )
 
 // MaxMembers is the largest number of members in a configuration, learners included.
@@ -246,7 +246,7 @@ func (c *Core) settled() error {
 	invariant(c.hs.Cfg.Version.CTerm == c.hs.Term, "R6: leader of term %d has configuration %+v", c.hs.Term,
 		c.hs.Cfg.Version)
 	if c.durableCfg.Version != c.hs.Cfg.Version {
-		return fmt.Errorf("%w: it is not durable on the leader", ErrReconfiguring)
+		return fmt.Errorf("%w: the leader has not stored the current configuration yet", ErrReconfiguring)
 	}
 	// A majority must have the present configuration, and must have reported that in this term. Then no candidate with
 	// an older configuration can win any more, because these voters refuse it (R5). Without this wait, two changes in a
@@ -260,12 +260,13 @@ func (c *Core) settled() error {
 		}
 	}
 	if have < c.hs.Cfg.Majority() {
-		return fmt.Errorf("%w: %d of %d voters have it", ErrReconfiguring, have, len(c.hs.Cfg.Voters()))
+		return fmt.Errorf("%w: only %d of %d voters have stored the current configuration",
+			ErrReconfiguring, have, len(c.hs.Cfg.Voters()))
 	}
 	// Data that was committed under an earlier configuration may be on only a minority of the present voters. After one
 	// more change, a majority without any of those nodes could elect a leader, and the data would be lost.
 	if !c.hook.MayReconfigure() {
-		return fmt.Errorf("%w: a majority has not acknowledged all that is committed", ErrReconfiguring)
+		return fmt.Errorf("%w: a majority has not yet acknowledged all committed data", ErrReconfiguring)
 	}
 	return nil
 }
@@ -343,11 +344,11 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 func addLearner(ms []Member, i int, m Member) ([]Member, error) {
 	m.Voter = false
 	if m.ID == "" || m.Inc == (Inc{}) || m.Addr == "" {
-		return nil, fmt.Errorf("%w: a new member needs id, incarnation and address", ErrNotMember)
+		return nil, fmt.Errorf("%w: a new member requires an id, an incarnation and an address", ErrNotMember)
 	}
 	if i < 0 {
 		if len(ms) >= MaxMembers {
-			return nil, fmt.Errorf("%w: there are %d", ErrTooManyMembers, len(ms))
+			return nil, fmt.Errorf("%w: the cluster already has %d members", ErrTooManyMembers, len(ms))
 		}
 		return append(ms, m), nil
 	}

@@ -3,4 +3,4 @@
 package core
 
 // The overlay of scripts/mutants replaces this file. A build without it would have no switches, so it must fail.
-const _ int = "the tag faults needs the overlay: see go doc ./scripts/mutants"
+const _ int = "the faults build tag requires the mutant overlay: see go doc ./scripts/mutants"

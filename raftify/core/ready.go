@@ -132,7 +132,7 @@ func (c *Core) Durable(now Instant, seq uint64) {
 	if seq <= c.durable {
 		return
 	}
-	invariant(seq <= c.hseq, "durable write %d was never handed out (newest %d)", seq, c.hseq)
+	invariant(seq <= c.hseq, "durable write %d was never handed out (latest %d)", seq, c.hseq)
 	c.durable = seq
 	var done []hardStateWrite
 	for len(c.pending) > 0 && c.pending[0].seq <= seq {

@@ -17,12 +17,12 @@ const MaxRegisterBytes = 4 << 10
 
 var (
 	// ErrNoRegister is returned by RequestRegister when Options.ChangeRegister is nil.
-	ErrNoRegister = errors.New("no function for changing the register is configured")
+	ErrNoRegister = errors.New("no register update function is configured")
 	// ErrRegisterTooLong is returned when the register or a request would be longer than MaxRegisterBytes.
 	ErrRegisterTooLong = fmt.Errorf("the register is limited to %d bytes", MaxRegisterBytes)
 	// ErrRegisterFunction is returned when ChangeRegister panics, or would change the register again after the same
 	// request.
-	ErrRegisterFunction = errors.New("the function that changes the register has a bug")
+	ErrRegisterFunction = errors.New("the register update function has a bug")
 )
 
 const (
@@ -60,7 +60,8 @@ func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 		return nil, ErrRegisterTooLong
 	}
 	if again, err := c(slices.Clip(next), request); err != nil || !bytes.Equal(again, next) {
-		return nil, fmt.Errorf("%w: a request that was applied must leave the register unchanged", ErrRegisterFunction)
+		return nil, fmt.Errorf("%w: applying the same request twice must leave the register unchanged",
+			ErrRegisterFunction)
 	}
 	return next, nil
 }
@@ -116,7 +117,7 @@ func (c *Core) RequestRegister(now Instant, seq uint64, request []byte) error {
 
 func (c *Core) stepRegister(m Message) error {
 	if c.role != RoleLeader || c.opt.ChangeRegister == nil {
-		return dropped("request for the register from %s, but this node does not lead or has no such function", m.From)
+		return dropped("register request from %s, but this node is not the leader or has no update function", m.From)
 	}
 	c.addRegisterRequest(m.From, m.Seq, m.Attachment)
 	return nil

@@ -2,11 +2,12 @@ package core
 
 import "errors"
 
-// ErrStaleDir is returned by New for a directory that is known to be a stale copy: its incarnation has shown more than
-// the directory has, so it was restored from a backup, or copied. Promises and acknowledgements may be missing in it,
-// so it is never used again. With an empty directory the node joins as a new incarnation (R3.6).
-var ErrStaleDir = errors.New("the data directory is a stale copy, restored from a backup or copied: move it aside " +
-	"and restart the node, which will then join as a new member")
+// ErrStaleDir is returned by New for a directory that lacks state which its incarnation has already reported, because
+// it was restored from a backup or copied. It may be missing votes and acknowledgements, so it is never used again.
+//
+// With an empty directory the node rejoins as a new incarnation (R3.6), but only if the other members have a leader.
+// If a majority is stale, their directories may contain the last copy of the data, so the message gives no advice.
+var ErrStaleDir = errors.New("the data directory is a stale copy, probably restored from a backup")
 
 // Proves returns what a run lacks according to the evidence that this node has, or "". Unlike checkRun it uses only
 // what would convince that run itself.
@@ -102,7 +103,7 @@ func (c *Core) noteReplaced(old Configuration) {
 	c.leader = ""
 	c.event(Event{
 		Kind: EventAlarm, Peer: c.hs.ID, Seq: c.hs.Boot,
-		Detail: "another data directory has replaced this one in the cluster; this one may have been restored from a " +
-			"backup. If this node does not rejoin by itself, move the directory aside",
+		Detail: "the cluster knows this node by a different data directory, so this directory may be a restored " +
+			"backup; replace the directory if the node does not rejoin by itself",
 	})
 }

@@ -105,9 +105,9 @@ func (c *Core) tickStartupCheck(now Instant) {
 		}
 		if !a.reported {
 			a.reported = true
-			c.event(Event{Kind: EventAwaitsMembers, Detail: fmt.Sprintf("%v may remember state that is missing from "+
-				"this data directory: delaying elections until they respond, or until %v after the first "+
-				"contact with a member",
+			c.event(Event{Kind: EventAwaitsMembers, Detail: fmt.Sprintf("members %v may remember state that is "+
+				"missing from this data directory: delaying elections until they respond, for up to %v after the "+
+				"first contact with any member",
 				c.unanswered(), c.timing.ColdStart())})
 		}
 	}
@@ -166,7 +166,7 @@ func (c *Core) stepPing(m Message) error {
 			return nil
 		}
 	case m.Seq != 0:
-		return dropped("%s asks without a statement", m.From)
+		return dropped("startup check from %s has no statement", m.From)
 	}
 	c.sendAfter(c.voteWrite(), m.From, Message{Type: MsgPong, Seq: m.Seq, OK: c.startupCheck.on}, false)
 	return nil
@@ -200,7 +200,7 @@ func (c *Core) stepObjection(m Message) error {
 		return dropped("%s claims without evidence that this directory is a stale copy", m.From)
 	}
 	a.objected = true
-	c.alarm("%s remembers more of this node than its data directory has, so this node does not vote. "+
-		"If the directory was restored or copied: stop the node, move the directory aside and start it again", m.From)
+	c.alarm("this node is not voting, because %s reports that this node has lost state; replace the data directory "+
+		"if it was restored or copied", m.From)
 	return nil
 }

@@ -101,7 +101,7 @@ func (c *Core) step(now Instant, m Message) error {
 		default:
 			// The message is itself an answer. Its sender learns the newer term with its next request.
 		}
-		return dropped("%v of term %d, this is term %d", m.Type, m.Term, c.hs.Term)
+		return dropped("%v is from term %d, but the current term is %d", m.Type, m.Term, c.hs.Term)
 	}
 	switch m.Type {
 	case MsgPreVoteResp:
@@ -156,8 +156,9 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer boo
 		}
 	}
 	if h.ClusterID != c.hs.ClusterID {
-		c.alarm("message from %s belongs to cluster %v, this is %v", h.From, h.ClusterID, c.hs.ClusterID)
-		return dropped("of cluster %v", h.ClusterID)
+		c.alarm("message from %s belongs to cluster %v, but this node is in cluster %v",
+			h.From, h.ClusterID, c.hs.ClusterID)
+		return dropped("sender belongs to cluster %v", h.ClusterID)
 	}
 	// A newer configuration is adopted before the sender is judged. This node may have been away while all members that
 	// it knows were replaced, and would then ignore the present ones for ever (R3.1, R15).
@@ -171,7 +172,7 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer boo
 		if answer {
 			c.sendTerm(h.From)
 		}
-		return dropped("%s (incarnation %v) is no member", h.From, h.Inc)
+		return dropped("%s (incarnation %v) is not a member", h.From, h.Inc)
 	}
 	if c.fromExitedRun(now, h) {
 		return dropped("boot %d of %s has ended", h.Boot, h.From)
@@ -210,7 +211,7 @@ func (c *Core) enterCluster(now Instant, h Header, cfg *Configuration) error {
 		return c.boot.unpromised(c, h, *cfg)
 	}
 	if m, ok := cfg.Member(c.hs.ID); !ok || m.Inc != c.hs.Inc {
-		return dropped("configuration without this node")
+		return dropped("configuration does not include this node")
 	}
 	// This node has met an existing cluster since its promise. It must not help to start a second one (R26.3).
 	if c.boot.heardOther(c) {
@@ -242,7 +243,8 @@ func (c *Core) adoptFirst(now Instant, cfg Configuration) {
 // leader makes configurations, and a version identifies its configuration (R15, I11).
 func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	if c.isActiveLeader() && cfg.Version.CTerm == c.hs.Term {
-		c.alarm("I11: configuration %+v of this leader's own term was not installed by it", cfg.Version)
+		c.alarm("I11: received configuration %+v from this leader's term, but this leader did not create it",
+			cfg.Version)
 		return
 	}
 	invariant(cfg.Version.Compare(c.hs.Cfg.Version) > 0, "I11: configuration would fall from %+v to %+v",

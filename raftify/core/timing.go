@@ -66,16 +66,17 @@ func (t Timing) Validate() error {
 		errs = append(errs, fmt.Errorf("drift is %v: must be within [0, 0.5]", t.Drift))
 	}
 	if d := t.QuorumTimeout(); d < 2*t.Heartbeat {
-		errs = append(errs, fmt.Errorf("election timeout is %v: must be at least two heartbeats of %v and the drift",
+		errs = append(errs, fmt.Errorf("election timeout is %v: must be at least two heartbeats of %v plus clock drift",
 			t.MinElection, t.Heartbeat))
 	}
 	if t.Lease < 0 || t.Lease > t.MinElection {
-		errs = append(errs, fmt.Errorf("lease is %v: must be within [0, %v], the election timeout", t.Lease,
+		errs = append(errs, fmt.Errorf("lease is %v: must be between 0 and the election timeout of %v", t.Lease,
 			t.MinElection))
 	}
 	if d := t.LeaseDuration(); t.Lease > 0 && d < 2*t.Heartbeat {
 		errs = append(errs,
-			fmt.Errorf("lease is %v: must be at least two heartbeats of %v and the drift, or 0 for none", t.Lease,
+			fmt.Errorf("lease is %v: must be at least two heartbeats of %v plus clock drift, or 0 to disable leases",
+				t.Lease,
 				t.Heartbeat))
 	}
 	if t.MaxBackoff < t.MinElection {

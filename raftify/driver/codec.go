@@ -99,7 +99,7 @@ func (d decoder) cfg() *core.Configuration {
 		return nil
 	}
 	if n != configFields {
-		d.Fail("configuration has %d fields", n)
+		d.Fail("configuration has an invalid number of fields (%d)", n)
 	}
 	c := &core.Configuration{Version: core.ConfigVersion{CTerm: d.term(), Ver: d.Uint()}}
 	count := d.Array(maxMembers)

@@ -112,8 +112,8 @@ func (c *Config) Validate() error {
 			c.MaxNodes, n, maxMembers)
 	}
 	if 2*c.Expect <= n || c.Expect > n {
-		add("expect is %d: must be a majority of the %d peers and no more than all of them, so that only one "+
-			"cluster can form: set it to %d", c.Expect, n, n)
+		add("expect is %d: must be a majority of the %d peers, so that only one cluster can form: set expect to %d",
+			c.Expect, n, n)
 	}
 	if len(c.Encrypt) > 0 && !keySize(len(c.Encrypt)) {
 		add("encrypt has %d bytes: must be 16, 24 or 32", len(c.Encrypt))
@@ -144,8 +144,8 @@ func (c *Config) requireGossipKey() error {
 	if len(c.Encrypt) > 0 || !c.manyPeers() {
 		return nil
 	}
-	return fmt.Errorf("encrypt is empty with %d peers: %w: generate one with `openssl rand -hex 32` and use it on "+
-		"all nodes", len(c.Peers), ErrNoKey)
+	return fmt.Errorf("encrypt is empty with %d peers: %w: give all nodes the same key from `openssl rand -hex 32`",
+		len(c.Peers), ErrNoKey)
 }
 
 // Complete fills in defaults for unset fields, sets ListedOnly, and calls Validate. By default, the node listens on
@@ -202,8 +202,8 @@ func (c *Config) checkMembers(stored core.Configuration) error {
 	if !c.ListedOnly || stored.Version.Ver == 0 || 2*known > len(c.peers()) {
 		return nil
 	}
-	return fmt.Errorf("%w: it knows only %d of the %d nodes in peer_list, so the others could elect a second "+
-		"leader: add fewer nodes at a time, or use an empty directory", ErrOtherCluster, known, len(c.peers()))
+	return fmt.Errorf("%w: the stored membership contains only %d of the %d nodes in peer_list, so the other nodes "+
+		"could elect a second leader: add fewer nodes at a time", ErrOtherCluster, known, len(c.peers()))
 }
 
 // maxVoters returns the number of voters at which automatic promotion stops. With ListedOnly, stored members that are

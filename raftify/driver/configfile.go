@@ -189,11 +189,11 @@ func (c *Config) setPeers(list []string) error {
 	if c.AdvertiseAddr != "" {
 		own = c.advertised()
 	} else if c.BindAddr == "" || net.ParseIP(c.BindAddr).IsUnspecified() {
-		return errors.New("peer_list: cannot tell from bind_addr which entry is this node: " +
-			"set advertise_addr to that entry, or write all entries as ID@HOST:PORT")
+		return errors.New(
+			"peer_list: cannot tell from bind_addr which entry is this node: set advertise_addr to this node's entry")
 	}
 	if !slices.Contains(list, own) {
-		return fmt.Errorf("peer_list must contain all nodes, including this one: add %q, or correct bind_port", own)
+		return fmt.Errorf("peer_list does not contain this node's address %q: check peer_list and bind_port", own)
 	}
 	c.ID = core.NodeID(own)
 	return nil

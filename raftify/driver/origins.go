@@ -69,10 +69,10 @@ func (o *origins) describe(id core.NodeID, boot uint64) (text string) {
 		if r.boot != boot {
 			continue
 		}
-		text = ". That process is running on the machine at " + name(r)
+		text = ". The process is running on the machine at " + name(r)
 		for _, other := range o.runs[id] {
 			if other.addr != r.addr && time.Since(other.at) < originLasts {
-				text += fmt.Sprintf(". The machine at %s is also running as %s, so one of them is a clone",
+				text += fmt.Sprintf(". The machine at %s is also running as %s, so one of the machines is a clone",
 					name(other), id)
 			}
 		}

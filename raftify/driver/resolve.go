@@ -117,7 +117,7 @@ func (r *resolver) lookupOne(host string) (netip.Addr, error) {
 		}
 	}
 	if len(ips) == 0 {
-		return netip.Addr{}, &net.DNSError{Err: "no address", Name: host, IsNotFound: true}
+		return netip.Addr{}, &net.DNSError{Err: "host name has no IP address", Name: host, IsNotFound: true}
 	}
 	return ips[0], nil
 }

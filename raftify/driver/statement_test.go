@@ -210,7 +210,7 @@ func TestEvidenceOfAnOldDir(t *testing.T) {
 		deliver(m)
 		select {
 		case err := <-fatal:
-			if !errors.Is(err, ErrStaleDir) || !strings.Contains(err.Error(), "aside") {
+			if !errors.Is(err, ErrStaleDir) || !strings.Contains(err.Error(), "stale copy") {
 				t.Errorf("%q: %v", name, err)
 			}
 		case <-bounded(t).Done():

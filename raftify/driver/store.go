@@ -43,13 +43,14 @@ func loadState(s Store, id core.NodeID) (core.HardState, error) {
 	hs := core.HardState{ID: id, Vote: core.Vote{Kind: core.VoteNone}}
 	if raw == nil {
 		if _, err := rand.Read(hs.Inc[:]); err != nil {
-			return core.HardState{}, fmt.Errorf("new incarnation: %w", err)
+			return core.HardState{}, fmt.Errorf("generate incarnation id: %w", err)
 		}
 	} else if hs, err = DecodeState(raw); err != nil {
 		return core.HardState{}, fmt.Errorf("load hard state: %w", err)
 	}
 	if hs.ID != id {
-		return core.HardState{}, fmt.Errorf("%w: it was written by %q, but this node is %q", ErrWrongID, hs.ID, id)
+		return core.HardState{}, fmt.Errorf("%w: the state was written by %q, but this node is %q",
+			ErrWrongID, hs.ID, id)
 	}
 	if hs.Stale {
 		return core.HardState{}, ErrStaleDir
@@ -69,8 +70,7 @@ func loadState(s Store, id core.NodeID) (core.HardState, error) {
 
 // ErrNewerFormat is returned when the stored data was written by a newer version of the software. The data is left
 // unchanged.
-var ErrNewerFormat = errors.New(
-	"written by a newer version: install that version, or move the directory aside to rejoin as a new member")
+var ErrNewerFormat = errors.New("the stored data requires a newer binary")
 
 // checkNewer returns [ErrNewerFormat] if b starts with the same magic string as prefix, but with a different version
 // number. prefix must end in a version such as "v1\n".

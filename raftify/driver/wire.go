@@ -35,7 +35,7 @@ func EncodeMessage(m *core.Message) ([]byte, error) {
 		}
 	}
 	if m.ExitNotice != nil && (len(m.ExitNotice.ID) > maxIDBytes || len(m.ExitNotice.Sig) != ed25519.SignatureSize) {
-		return nil, fmt.Errorf("message %v to %q: its exit notice is not signed", m.Type, m.To)
+		return nil, fmt.Errorf("message %v to %q: the exit notice is not signed", m.Type, m.To)
 	}
 	if m.Statement != nil {
 		if err := validateStatement(m.Statement); err != nil {

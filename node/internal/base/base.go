@@ -165,7 +165,7 @@ func (b *Base) warnOfMissingRecord() {
 // command that replaces it.
 func (b *Base) DirError(err error) error {
 	if errors.Is(err, driver.ErrStaleDir) {
-		err = fmt.Errorf("%w; `baton reinit` moves it aside", err)
+		err = fmt.Errorf("%w; %s", err, blockstore.ReinitHint)
 	}
 	return fmt.Errorf("data directory %s: %w", b.cfg.DataDir, err)
 }

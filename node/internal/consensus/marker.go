@@ -87,7 +87,8 @@ func (m *Marker) CheckDir(election []byte, position core.Position) error {
 		return fmt.Errorf("%w (%s, according to %s)", driver.ErrStaleDir, missing, m.path)
 	}
 	if wasReplaced(&hs, recorded) {
-		return fmt.Errorf("%w (it is in term %d, but another directory of this node was in term %d, according to %s)",
+		return fmt.Errorf(
+			"%w (the directory is in term %d, but another directory of this node reached term %d, according to %s)",
 			driver.ErrStaleDir, hs.Term, recorded.Term, m.path)
 	}
 	return nil
@@ -133,8 +134,7 @@ func (m *Marker) read() (*core.HighWaterMark, error) {
 	}
 	if err = errors.Join(hexErr, err); err != nil {
 		return nil, fmt.Errorf(
-			"%s is corrupt; delete it to start the node, but then only the other nodes can detect whether the data "+
-				"directory is a stale copy: %w",
+			"marker file %s is corrupt (%w); delete the file only if the data directory was not restored or copied",
 			m.path, err)
 	}
 	return &s.HighWaterMark, nil

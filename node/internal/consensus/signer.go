@@ -58,7 +58,7 @@ type FinalChain interface {
 var ErrRolledBack = errors.New(
 	"the chain is missing its latest signed block: the data directory may have been rolled back")
 
-var errNotElected = errors.New("only the leader signs")
+var errNotElected = errors.New("only the leader can sign blocks")
 
 // signer is the only code that signs blocks. Clients trust a block because of its signature, and a signature cannot be
 // revoked. A block is therefore signed only after it is committed, when no other block can replace it at its height

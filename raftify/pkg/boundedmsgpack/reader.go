@@ -13,7 +13,7 @@ import (
 )
 
 // ErrMalformed is returned when the input does not have the structure that the Reader's caller expects.
-var ErrMalformed = errors.New("malformed bytes")
+var ErrMalformed = errors.New("malformed data")
 
 // Reader reads a sequence of msgpack values. Errors are sticky: after the first error, all methods return zero values,
 // so the caller only needs to check Err or End once. Only the result of View aliases the input.

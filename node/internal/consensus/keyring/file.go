@@ -58,12 +58,12 @@ func (c *Config) read() (*content, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("processor keys: %w", err)
+		return nil, fmt.Errorf("read the processor keys: %w", err)
 	}
 	got, err := c.decode(string(raw))
 	if err != nil {
-		return nil, fmt.Errorf("%s is corrupt; move it aside so that the node fetches the processor keys from "+
-			"the other members: %w", c.Path(), err)
+		return nil, fmt.Errorf("key file %s is corrupt (%w); move the file aside, so that the node fetches the "+
+			"processor keys from the other members", c.Path(), err)
 	}
 	return got, nil
 }

@@ -12,7 +12,7 @@ import (
 // This file encodes the attachments: the chain's parts of votes and heartbeats. The election core carries them as
 // opaque bytes, so it needs no knowledge of blocks.
 
-var errAttachment = errors.New("wrong length or version")
+var errAttachment = errors.New("invalid attachment length or version")
 
 const (
 	attachmentVersion = 1
@@ -50,7 +50,7 @@ func encodePosition(r Position, lost bool) []byte {
 
 func decodePosition(b []byte) (r Position, lost bool, err error) {
 	if len(b) != positionLen || b[0] != attachmentVersion || b[positionLen-1] > 1 {
-		return Position{}, false, fmt.Errorf("position of %d bytes: %w", len(b), errAttachment)
+		return Position{}, false, fmt.Errorf("decode chain position of %d bytes: %w", len(b), errAttachment)
 	}
 	return Position{core.Term(binary.BigEndian.Uint64(b[1:])), decodeRef(b[9:])}, b[positionLen-1] == 1, nil
 }
@@ -62,7 +62,7 @@ func encodeHeartbeat(h heartbeat) []byte {
 
 func decodeHeartbeat(b []byte) (heartbeat, error) {
 	if len(b) != heartbeatLen || b[0] != attachmentVersion {
-		return heartbeat{}, fmt.Errorf("heartbeat part of %d bytes: %w", len(b), errAttachment)
+		return heartbeat{}, fmt.Errorf("decode heartbeat attachment of %d bytes: %w", len(b), errAttachment)
 	}
 	return heartbeat{
 		take: decodeRef(b[1:]), commit: decodeRef(b[41:]),

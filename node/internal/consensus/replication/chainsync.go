@@ -237,7 +237,7 @@ func (c *Chain) missingBlocks(target Ref) ([]*block.Block, bool) {
 		if at.Height <= c.commit.Height {
 			// The target contradicts a committed block. The protocol rules that out, so this is a fault, and the node
 			// keeps its chain.
-			c.alarm("I8: %v forks below the local commit %v", target, c.commit)
+			c.alarm("I8: the chain ending at block %v forks below the locally committed block %v", target, c.commit)
 			return nil, false
 		}
 		b := c.bodies[at.Hash]
@@ -381,7 +381,7 @@ func (c *Chain) setCommit(r CommitRecord) {
 		c.forgetUpTo(r.Ref.Height)
 		return
 	}
-	invariant(c.has(r.Ref), "I8: commit %v is not in the own chain", r.Ref)
+	invariant(c.has(r.Ref), "I8: commit %v is not in the local chain", r.Ref)
 	// The certificate is stored for the newly committed heights, so that this node can pass it on. It is not valid
 	// below the takeover block of its term, see CommitRecord. For the present term that block is known, so the range
 	// may reach down to it.

@@ -70,7 +70,7 @@ func JoinSignatures(list []block.Signature) []byte {
 func ReadSignatures(d *boundedmsgpack.Reader) (list []block.Signature) {
 	b := d.View(MaxSignatures * block.SignatureBytes)
 	if len(b)%block.SignatureBytes != 0 {
-		d.Fail("signatures of %d bytes", len(b))
+		d.Fail("signature list has an invalid length of %d bytes", len(b))
 		return nil
 	}
 	for one := range slices.Chunk(b, block.SignatureBytes) {
@@ -130,14 +130,14 @@ func DecodeMessage(b []byte) (Message, error) {
 	m.Signatures = ReadSignatures(d.Reader)
 	// The signatures end at Ref and must not reach below height 1.
 	if n := block.Height(len(m.Signatures)); n > m.Ref.Height {
-		d.Fail("%v of %v with %d signatures", m.Type, m.Ref, n)
+		d.Fail("%v message for block %v has an invalid number of signatures (%d)", m.Type, m.Ref, n)
 	}
 	m.Block = d.block()
 	if d.Err() == nil && (m.Block != nil) != (m.Type == MsgProp) {
-		d.Fail("%v with a block: %v", m.Type, m.Block != nil)
+		d.Fail("%v message has an unexpected or missing block (present: %v)", m.Type, m.Block != nil)
 	}
 	if d.Err() == nil && m.Block != nil && (m.Ref != Ref{m.Block.Header.Height, m.Block.Hash()}) {
-		d.Fail("block is not %v", m.Ref)
+		d.Fail("block does not match the reference %v", m.Ref)
 	}
 	return m, d.End()
 }
@@ -163,7 +163,7 @@ func EncodePruned(p *PrunedError) ([]byte, error) {
 	e := msgpack.NewEncoder(&buf)
 	e.UseCompactInts(true)
 	if err := errors.Join(e.EncodeArrayLen(2), e.EncodeUint(prunedAnswer), e.EncodeUint(uint64(p.Base))); err != nil {
-		return nil, fmt.Errorf("encode answer: %w", err)
+		return nil, fmt.Errorf("encode response: %w", err)
 	}
 	return buf.Bytes(), nil
 }
@@ -184,7 +184,7 @@ func DecodeCertified(b []byte) ([]Certified, error) {
 	}
 	n := d.Array(len(b))
 	if n%3 != 0 {
-		d.Fail("list of %d values", n)
+		d.Fail("list has an invalid length of %d", n)
 	}
 	var out []Certified
 	for i := 0; i < n/3 && d.Err() == nil; i++ {
@@ -192,7 +192,7 @@ func DecodeCertified(b []byte) ([]Certified, error) {
 		d.Fixed(c.Signature[:])
 		c.Block = d.block()
 		if c.Block == nil {
-			d.Fail("no block")
+			d.Fail("block is missing")
 			break
 		}
 		out = append(out, c)

@@ -14,7 +14,7 @@ var (
 	ErrLeaderOrCandidate = errors.New("a leader or candidate cannot install a snapshot")
 	// ErrNotNewer is returned by InstallSnapshot for a block that is not newer than the own chain or the promised
 	// position.
-	ErrNotNewer = errors.New("not newer than the local chain")
+	ErrNotNewer = errors.New("snapshot is not newer than the local chain")
 )
 
 // PrunedError is the answer to a Fetch if the peer has pruned the first block of the request.
@@ -52,11 +52,12 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 		// still advance the commit.
 		c.addCertificate(cert, "")
 		c.scheduleSync()
-		return fmt.Errorf("install snapshot of %v, commit is %v: %w", ref, c.commit, ErrNotNewer)
+		return fmt.Errorf("install snapshot of block %v (the local commit is %v): %w", ref, c.commit, ErrNotNewer)
 	}
 	if !c.newer(Position{cterm, ref}) {
 		// The install replaces the local tip. A later vote must not report less than this node has acknowledged (I4).
-		return fmt.Errorf("install snapshot of (%d, %v) over (%d, %v): %w", cterm, ref, c.synced, c.tip, ErrNotNewer)
+		return fmt.Errorf("install snapshot (term %d, block %v) over the local chain (term %d, block %v): %w",
+			cterm, ref, c.synced, c.tip, ErrNotNewer)
 	}
 	c.observeTerm(cterm)
 	c.installSnapshot(b, cert, snapshot)

@@ -126,7 +126,7 @@ func (c *Chain) stepAck(m Message) {
 	// A follower acknowledges only after it has adopted this chain up to the takeover block. A lower or a foreign block
 	// shows a fault of that node, and must not count towards a commit (I6, I7).
 	if m.Ref.Height < c.takeoverBlock.Height {
-		c.alarm("I7: %s acknowledged %v, below the takeover %v", m.From, m.Ref, *c.takeoverBlock)
+		c.alarm("I7: %s acknowledged block %v, which is below the takeover block %v", m.From, m.Ref, *c.takeoverBlock)
 		return
 	}
 	// A committed height whose hash is not stored here is accepted: all nodes have the same block there (I8).
@@ -212,7 +212,7 @@ func (c *Chain) tryCommit() {
 		return
 	}
 	hash, ok := c.hashAt(h)
-	invariant(ok, "R10: acknowledged height %d is not in the own chain", h)
+	invariant(ok, "R10: acknowledged height %d is not in the local chain", h)
 	unsigned := h - c.termCommit.Height
 	c.termCommit = Ref{h, hash}
 	// An earlier leader may have committed h already. It is announced in any case, because some followers may have
@@ -344,14 +344,15 @@ func (c *Chain) stepNack(m Message) {
 		if acked, ok := c.ackedBy(id); id != c.opt.ID && ok && acked >= h {
 			// A second node has the same result as the leader, so this is not the damage of one machine. The
 			// application is probably not deterministic, and only an operator can decide which result is right.
-			c.alarm("determinism fault: %s reproduced block %d, others cannot", id, h)
+			c.alarm("determinism fault: %s reproduced block %d, but other voters cannot", id, h)
 			c.stepDown(reasonNacked)
 			return
 		}
 	}
 	if h <= c.keptHeight() {
 		// The block is committed, or it came with the takeover and an earlier leader may have committed it.
-		c.alarm("block %d is inherited and cannot be dropped although a majority cannot reproduce it", h)
+		c.alarm("a majority cannot reproduce block %d, but the block was inherited from an earlier leader and "+
+			"cannot be dropped", h)
 		c.stepDown(reasonNacked)
 		return
 	}

@@ -110,7 +110,7 @@ func (c *Chain) cutTo(h block.Height) {
 	}
 	invariant(h >= c.commit.Height, "I12: cut to %d below the commit %v", h, c.commit)
 	hash, ok := c.hashAt(h)
-	invariant(ok, "own chain has no block %d", h)
+	invariant(ok, "local chain has no block %d", h)
 	for len(c.recent) > 0 && c.base+block.Height(len(c.recent)) > h {
 		e := c.recent[len(c.recent)-1]
 		c.recent = c.recent[:len(c.recent)-1]
@@ -165,7 +165,7 @@ func (c *Chain) clearPromised() {
 	if c.durable.SyncedTerm == c.promised.SyncedTerm && c.durable.Tip.Height == c.promised.Tip.Height &&
 		c.durable.Tip.Hash != c.promised.Tip.Hash {
 		// A term has only one block at each height, so the repair should have brought back the same block.
-		c.alarm("I6: %v has replaced the acknowledged %v, both of term %d", c.durable.Tip, c.promised.Tip,
+		c.alarm("I6: block %v has replaced the acknowledged block %v within term %d", c.durable.Tip, c.promised.Tip,
 			c.promised.SyncedTerm)
 	}
 	c.promised = nil

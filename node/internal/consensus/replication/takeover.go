@@ -75,7 +75,7 @@ func (c *Chain) Elected(now core.Instant, term core.Term, reports []core.Report)
 		rep, lost, err := decodePosition(r.Attachment)
 		if err != nil {
 			// The unreadable position may be the only one of this majority that has a committed block (I5).
-			c.alarm("the vote of %s has no valid position: %v", r.From, err)
+			c.alarm("the vote from %s contains an invalid chain position: %v", r.From, err)
 			c.giveUp("a voter reported an invalid chain position")
 			return
 		}

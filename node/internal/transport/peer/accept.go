@@ -149,7 +149,8 @@ func (l *Link) receiveHello(r *remote, w *frameConn) (role, error) {
 	}
 	h, err := decodeHello(body)
 	if err == nil && h.from != r.id {
-		err = refusal(fmt.Sprintf("the connecting node's ID is %q, but the accepting node has its key listed under %q",
+		err = refusal(fmt.Sprintf(
+			"the connecting node's ID is %q, but the accepting node lists that node's key under %q",
 			cleanText(h.from), r.id))
 	}
 	if err == nil && h.to != l.cfg.ID {

@@ -203,7 +203,7 @@ func TestIDsMustAgree(t *testing.T) {
 	b.Start()
 	eventually(t, "both sides log why", func() bool {
 		return a.logs.count(`expected to reach \"bob\", but the accepting node's ID is \"node2\"`) >= 1 &&
-			b.logs.count(`ID is \"node2\", but the accepting node has its key listed under \"bob\"`) >= 1
+			b.logs.count(`ID is \"node2\", but the accepting node lists that node's key under \"bob\"`) >= 1
 	})
 	a.heardNothing(t)
 	b.heardNothing(t)
