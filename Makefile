@@ -30,12 +30,14 @@ CORES  = $(shell getconf _NPROCESSORS_ONLN)
 GOTEST = $(CURDIR)/scripts/gotest.sh -vet=off -timeout 20m -p $(shell echo $$((2 * $(CORES))))
 # $(call except,PATTERNS) lists all packages except those that match the patterns. Go starts the tests in this order, so
 # SLOWEST comes first: those tests mostly wait, and would otherwise leave the CPU idle at the end.
-SLOWEST := ./raftify/driver ./node/internal/cli/command ./node/internal/e2e/doctest ./raftify/example ./scripts/monitoring
+SLOWEST := ./raftify/driver ./node/internal/cli/command ./node/internal/e2e/doctest ./raftify/example \
+	./node/internal/e2e/monitoring
 except   = $(filter-out $(1),$(patsubst $(MODULE)/%,./%,$(shell $(GO) list -e -find $(SLOWEST) ./...)))
 # PKG selects the packages for `make test` and `make flake`. The default omits CIPKGS, which are slow to build and are
 # left to .ci/run: the full-node simulator, the election search, the examples and most tools.
 CIPKGS := ./node/internal/sim ./raftify/internal/explore ./cmd/baton ./cmd/example% \
-	./scripts ./scripts/compat ./scripts/longtests ./scripts/monitoring ./scripts/systemd
+	./node/internal/e2e ./node/internal/e2e/monitoring ./node/internal/modules/demo/market \
+	./scripts ./scripts/compat ./scripts/longtests ./scripts/systemd
 PKG    ?= $(call except,$(CIPKGS))
 # FAULTS lists the packages that contain mutation tests. MUTANTS contains the flags that build them with the overlay
 # from scripts/mutants, which adds switches for disabling protocol rules.

@@ -1,51 +1,34 @@
 package config
 
 import (
-	"cmp"
-	"fmt"
-
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// fakeBridge describes a bridge to deploy and add to the genesis file of a new chain. It implements config.NewBridge.
+// fakeBridge is a [NewBridge] that calls Create instead of deploying a contract.
 type fakeBridge struct {
-	// Bridge is the bridge's configuration. Its Contract and Start fields are filled in from the result of Create. A
-	// zero FeeAccount defaults to the processor's account.
 	Bridge ledger.Config
-	// Create deploys the contract with the given initial keys and settings.
-	Create func(sets ledger.Sets) (fakeContract, error)
-}
-
-// Name returns the name of the bridge.
-func (d fakeBridge) Name() string { return d.Bridge.Name }
-
-// AddTo adds the bridge to g with a placeholder contract address, so that the rest of the genesis file can be
-// validated before any gas is spent on the deployment.
-func (d fakeBridge) AddTo(g *chain.Genesis) {
-	b := d.Bridge
-	b.FeeAccount = cmp.Or(b.FeeAccount, g.Processor.PublicKey)
-	b.Contract = ethsig.Address{1}
-	b.Start = 1
-	ledger.SetBridges(g, append(ledger.Bridges(g), b)...)
-}
-
-// Deploy deploys the contract with the keys in g, and replaces the placeholder from AddTo with the real address and
-// start block.
-func (d fakeBridge) Deploy(g *chain.Genesis) (contract ethsig.Address, start uint64, err error) {
-	sets, ok := ledger.GenesisSets(g, d.Name())
-	if !ok {
-		return contract, 0, fmt.Errorf("bridge %s not found in the genesis file", d.Name())
-	}
-	b := ledger.Bridges(g).Bridge(d.Name())
-	created, err := d.Create(sets)
-	b.Contract = created.Contract
-	b.Start = created.Block
-	return b.Contract, b.Start, err
+	Create func(ledger.Sets) (fakeContract, error)
 }
 
 type fakeContract struct {
 	Contract ethsig.Address
 	Block    uint64
+}
+
+func (f fakeBridge) Name() string { return f.Bridge.Name }
+
+func (f fakeBridge) AddTo(g *chain.Genesis) {
+	b := f.Bridge
+	b.FeeAccount, b.Contract, b.Start = g.Processor.PublicKey, ethsig.Address{1}, 1
+	ledger.SetBridges(g, append(ledger.Bridges(g), b)...)
+}
+
+func (f fakeBridge) Deploy(g *chain.Genesis) (ethsig.Address, uint64, error) {
+	sets, _ := ledger.GenesisSets(g, f.Name())
+	created, err := f.Create(sets)
+	b := ledger.Bridges(g).Bridge(f.Name())
+	b.Contract, b.Start = created.Contract, created.Block
+	return b.Contract, b.Start, err
 }

@@ -16,8 +16,8 @@
 // releases. Everything else, including Node and Replica, may change in any release. docs/COMPATIBILITY.md lists the
 // other stable names, which are in these packages:
 //
-//	node/cli          Main, which turns an application into a complete binary
-//	node/internal/cli/command  Main with a choice of modules: node/modules/index, s3 and demo
+//	node/cli         Main, which turns an application into a complete binary
+//	node/cli/custom  Main with a choice of modules: node/modules/index, s3 and demo
 //	node/chain       the API for applications
 //	node/apptest     test helpers for applications
 //	node/client      the HTTP API client, including the node/api and blockstore/block types in its signatures

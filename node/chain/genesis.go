@@ -210,7 +210,7 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 // empty.
 func readModules(file *Fields, modules []Module) (used []Module, err error) {
 	if file.Has(bridgeModule) && !hasBridgeModule(modules) && len(file.Objects(bridgeModule)) > 0 {
-		return nil, errors.New(bridgeModule + ": this binary was built without that module (package node/modules/bridge)")
+		return nil, errors.New(bridgeModule + ": this binary was built without that module (node/modules/bridge)")
 	}
 	for _, m := range modules {
 		if !file.Has(m.Name()) {

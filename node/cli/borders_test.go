@@ -27,17 +27,18 @@ func linked(t *testing.T, pkg string) []string {
 func TestModulesCanBeLeftOut(t *testing.T) {
 	const bridge, index, s3 = module + "node/internal/modules/bridge", module + "node/internal/modules/index", module + "node/internal/modules/s3"
 	const sqlite, postgres, minio = "modernc.org/", "github.com/jackc/", "github.com/minio/minio-go"
+	const ledger = module + "node/modules/bridge/ledger"
 	const sim = module + "node/internal/sim"
 	const demo = module + "node/internal/modules/demo"
 	for pkg, absent := range map[string][]string{
-		"node/cli":                  {demo, sim, bridge + "/funds"}, // the load generators are sim/load and funds
-		"cmd/baton":                 {bridge + "/devchain", bridge + "/funds", sim + "/aged"},
-		"node/internal/cli/command": {bridge, index, s3, sqlite, postgres, minio, sim},
-		"node/modules/bridge":       {index, s3, sqlite, postgres, minio, sim},
-		"node/modules/index":        {bridge + "/evm", bridge + "/devchain", s3, minio, sim}, // it reads the bridge's ledger
-		"node/modules/s3":           {bridge, index, sqlite, postgres, sim},
-		"node/apptest":              {sqlite, postgres, minio},
-		"cmd/example/payer":         {module + "config", postgres},
+		"node/cli":            {demo, sim, bridge + "/bridgeload"}, // the load generators are sim/load and bridgeload
+		"cmd/baton":           {bridge + "/devchain", bridge + "/bridgeload", sim + "/aged"},
+		"node/cli/custom":     {ledger, bridge, index, s3, sqlite, postgres, minio, sim},
+		"node/modules/bridge": {index, s3, sqlite, postgres, minio, sim},
+		"node/modules/index":  {bridge + "/evm", bridge + "/devchain", s3, minio, sim}, // it reads the bridge's ledger
+		"node/modules/s3":     {ledger, bridge, index, sqlite, postgres, sim},
+		"node/apptest":        {sqlite, postgres, minio},
+		"cmd/example/payer":   {module + "config", postgres},
 	} {
 		for _, path := range linked(t, pkg) {
 			for _, prefix := range absent {
@@ -105,7 +106,7 @@ func TestPebbleIsNotCompiledAgain(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	file, err := exec.CommandContext(t.Context(), "go", "list", "-export", "-f", "{{.Export}}", "./command").Output()
+	file, err := exec.CommandContext(t.Context(), "go", "list", "-export", "-f", "{{.Export}}", "../internal/cli/command").Output()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,8 +29,8 @@ type reply struct {
 	handle http.HandlerFunc
 }
 
-// timedNodes is an HTTP transport that simulates the nodes a, b and c in virtual time. node/internal/sim has similar tests with
-// full nodes.
+// timedNodes is an HTTP transport that simulates the nodes a, b and c in virtual time. node/internal/sim has similar
+// tests with full nodes.
 type timedNodes struct {
 	mu      sync.Mutex
 	replies map[string]reply

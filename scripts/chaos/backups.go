@@ -139,7 +139,8 @@ func awaitService(ctx context.Context, cl *cluster.Cluster) error {
 
 // compareNodes checks that each node of a restored cluster agrees with the chain on the last block, the balances and
 // the nonces.
-func compareNodes(ctx context.Context, v *checker.Verdict, cl *cluster.Cluster, c *checker.Chain, fund map[string]uint64,
+func compareNodes(ctx context.Context, v *checker.Verdict, cl *cluster.Cluster, c *checker.Chain,
+	fund map[string]uint64,
 ) error {
 	for _, n := range cl.Nodes {
 		// The restored cluster has already appended a block that rotates the processor key. Check that block's parent

@@ -2,10 +2,10 @@
 // guarantees. `make chaos` runs it.
 //
 // A run tests a cluster of three `baton` processes, and then a cluster of five. Each process runs on its own host,
-// which is a network namespace (internal/sandbox). Clients send payments through all nodes (node/internal/sim/load) while
-// baton-chaos injects faults (internal/nemesis), in an order determined by a seed that it prints. At the end, it checks
-// every response that the clients received against the blocks on every node (node/internal/sim/checker). It writes report.html for
-// operators and report.json for CI systems (internal/report).
+// which is a network namespace (internal/sandbox). Clients send payments through all nodes (node/internal/sim/load)
+// while baton-chaos injects faults (internal/nemesis), in an order determined by a seed that it prints. At the end, it
+// checks every response that the clients received against the blocks on every node (node/internal/sim/checker). It
+// writes report.html for operators and report.json for CI systems (internal/report).
 //
 //	hosts (sandbox) -- packets (fabric) -- hosts         baton-chaos
 //	   |                                                   |- load      payments, reads, their history

@@ -106,7 +106,7 @@ func checkLicenses(t *testing.T, text string, info *debug.BuildInfo) {
 	}
 	// Spot-check a licence, a notice, and a licence that covers only one package within a module.
 	const sample = "github.com/prometheus/client_golang"
-	dir := strings.TrimSpace(output(t, "go", "-C", "../.."+strings.TrimPrefix(info.Path, baton), "list", "-m", "-f",
+	dir := strings.TrimSpace(output(t, "go", "-C", "../../cmd/"+filepath.Base(info.Path), "list", "-m", "-f",
 		"{{.Dir}}", sample))
 	for _, file := range []string{"/LICENSE", "/NOTICE", "/internal/github.com/golang/gddo/LICENSE"} {
 		if !strings.Contains(text, sample+file+"\n\n"+string(read(t, dir+file))) {

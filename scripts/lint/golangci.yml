@@ -46,11 +46,11 @@ linters:
       analyze-types: true
       forbid:
         - pattern: ^time\.Now$
-          msg: "use the injected clock (only drivers and cmd may read the real clock)"
+          msg: "use the injected clock (only drivers and commands may read the real clock)"
         - pattern: ^time\.Sleep$
           msg: "wait on a condition"
         - pattern: ^(fmt\.Print(|f|ln)|os\.Exit|log\.(Fatal|Panic|Print).*)$
-          msg: "only cmd prints and exits"
+          msg: "only commands print and exit"
 
     # Enforce the architecture: imports go in one direction, and each external dependency is confined to specific
     # packages.
@@ -120,7 +120,7 @@ linters:
               desc: "viper stays in config"
         pebble-only-in-blockstore:
           list-mode: lax
-          files: ["$all", "!$test", "!**/faultmachine/*.go", "!**/sim/**.go", "!**/blockstore/**.go"] # tests replace or damage the disk of a node
+          files: ["$all", "!$test", "!**/sim/**.go", "!**/storetest/*.go", "!**/blockstore/**.go"] # tests replace or damage the disk of a node
           deny:
             - pkg: github.com/cockroachdb/pebble
               desc: "Pebble stays in blockstore"
@@ -157,27 +157,27 @@ linters:
           files: ["**/blockstore/ethsig/*.go"]
           deny: *ours
           allow: [github.com/baton-ha/baton/blockstore/ethsig]
-        cobra-only-in-cmd:
+        cobra-only-in-commands:
           list-mode: lax
           files: ["$all", "!**/cmd/**.go", "!**/node/cli/**.go", "!**/node/internal/cli/**.go", "!**/node/modules/*/*.go"]
           deny:
             - pkg: github.com/spf13/cobra
-              desc: "flags are read in cmd"
+              desc: "only commands read flags"
 
   exclusions:
     generated: strict
     rules:
       # Drivers own goroutines, sockets and the clock. The pure cores, the store and node/chain are not drivers.
-      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|wait)/|raftify/internal/explore/|node/[^/]+\.go|node/(internal/(backup|health|history|recovery)|apptest|client|internal/modules/(bridge/(devchain|evm|evmtest|funds)|index|s3))/|node/internal/modules/bridge/[^/]+\.go|node/internal/consensus/signatures\.go|node/internal/sim/([^/]+\.go|judge|load|simulated)|node/internal/(base|catchup|cluster|execution/[^/]+\.go|hedge|reads|replica|server|transport/peer/)|cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(e2e|launch|modules/demo|sim/faultmachine)/|node/internal/cli/|config/init\.go|scripts/)
+      - path: ^(raftify/[^/]+\.go|raftify/(driver|example|pkg/wait)/|raftify/internal/explore/|node/[^/]+\.go|node/(internal/(backup|health|history|recovery)|apptest|client|internal/modules/(bridge/(devchain|evm|evmtest|bridgeload)|index|s3))/|node/internal/modules/bridge/[^/]+\.go|node/internal/consensus/signatures\.go|node/internal/sim/([^/]+\.go|checker|load|simulated)|node/internal/(base|catchup|cluster|execution/[^/]+\.go|hedge|reads|replica|server|transport/peer/)|cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(cli|e2e|launch|modules/demo|sim/(aged/agechain|faultmachine))/|config/init\.go|scripts/)
         linters: [forbidigo]
         text: time\.Now
       # cobra passes the context inside the command.
-      - path: ^(cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(e2e|launch|modules/demo|sim/faultmachine)/|node/internal/cli/)
+      - path: ^(cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(cli|e2e|launch|modules/demo|sim/(aged/agechain|faultmachine))/)
         linters: [contextcheck]
       # The procedures in node/internal/cli return values and leave the printing to the commands.
-      - path: ^(cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(e2e|launch|modules/demo|sim/faultmachine)/|node/internal/cli/(clitest|command|flagset|logqueue|output|supervise|terminal)/|scripts/|raftify/example/)
+      - path: ^(cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(e2e|launch|modules/demo|sim/(aged/agechain|faultmachine))/|node/internal/cli/(clitest|command|flagset|logqueue|output|supervise|terminal)/|scripts/|raftify/example/)
         linters: [forbidigo]
-        text: only cmd prints and exits
+        text: only commands print and exit
       # These functions are the bodies of tests, not helpers.
       - linters: [thelper]
         source: inCluster\(t,

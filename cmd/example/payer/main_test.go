@@ -16,7 +16,7 @@ import (
 )
 
 // These tests step through individual race conditions. scripts/page-test/payments.mjs runs the whole program under
-// faults, and TestPayerReopensOrders in cmd/baton runs it through a recovery and a restore.
+// faults, and TestPayerReopensOrders in node/internal/e2e runs it through a recovery and a restore.
 
 // fixture is a cluster on which the payer has a balance of 100, and a database with one open order.
 type fixture struct {

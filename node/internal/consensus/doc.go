@@ -29,7 +29,7 @@
 // A bug in any of the following can also break the guarantees. Paths are relative to the node directory.
 // docs/SAFETY.md has the complete list, which includes the backup and key commands.
 //
-//   - admin/recovery and admin/archive/import.go write to the chain while no election is running, so no majority
+//   - internal/recovery and internal/archive/import.go write to the chain while no election is running, so no majority
 //     checks their writes (rules F).
 //   - bootstrap.go decides when a chain may be bootstrapped. A second bootstrap would sign the same heights again
 //     (R26).

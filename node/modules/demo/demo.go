@@ -1,4 +1,5 @@
-// Package demo is the module with the command demo, which `make run` runs. The demo itself is in node/internal/modules/demo.
+// Package demo is the module with the command demo, which `make run` runs. The demo itself is in
+// node/internal/modules/demo.
 //
 // Including the module also enables the hidden --versions flag, with which `demo --upgrade` runs the application under
 // other version names.

@@ -1,11 +1,8 @@
 // Package command implements the commands that every baton binary has; see package cli for an overview. [Main] runs
-// them with a given list of modules, which may be empty:
+// them with a given list of modules, which may be empty. Applications call it through cli.Main or custom.Main.
 //
-//	func main() { command.Main("shop", nil, shop.New()) }
-//
-// The supported API consists of Main, [Module], [Commander] and the help group constants. The other exported names
-// exist for the modules in node/cli, and may change. Help texts in this package call the binary "baton", and newRoot
-// substitutes the real name.
+// The other exported names exist for the packages in node/modules. Help texts in this package call the binary "baton",
+// and newRoot substitutes the real name.
 //
 // # Commands
 //
@@ -23,8 +20,8 @@
 //	node/internal/cli/doctor    checks of the machines and the network
 //	node/internal/cli/host      users, file ownership, and the sandbox of the systemd unit
 //	node/internal/cli/reload    applying a changed config to a running node
-//	config                     the files of new clusters and nodes, and key files
-//	node/client                transactions and reads through the API
+//	config                      the files of new clusters and nodes, and key files
+//	node/client                 transactions and reads through the API
 //
 // There are two exceptions. Some steps of restore and recover are implemented in this package. And `baton run`
 // (run*.go) is the node process itself: it sets up logging, signal handling and the garbage collector, and reports to

@@ -24,7 +24,7 @@ func Example() {
 	for _, modules := range [][]command.Module{nil, {demo.Module{}}} {
 		// The main function of a real binary needs only this line:
 		//
-		//	command.Main("shop", modules, newShop())
+		//	custom.Main("shop", modules, newShop())
 		//
 		// Main reads os.Args and exits the process, so the example calls the code behind it instead.
 		binary := command.New("shop", modules, newShop())

@@ -15,9 +15,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/reload"
 )
 
-// Module is an optional feature that can be linked into a binary. The packages bridge, index, s3 and demo in node/cli
-// each provide one. A module also implements one or more of [Commands], [TxCommands], [ChainModule], [NodeModule] and
-// [ObjectStore].
+// Module is an optional feature that can be linked into a binary. The packages bridge, index, s3 and demo in
+// node/modules each provide one. A module also implements one or more of [Commands], [TxCommands], [ChainModule],
+// [NodeModule] and [ObjectStore].
 type Module = interface {
 	// Name returns the name of the module's package.
 	Name() string

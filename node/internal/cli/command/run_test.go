@@ -202,6 +202,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 	t.Setenv("BATON_SYNC_RATE", "860000")
 	t.Setenv("BATON_SYNC_SOURCES", "http://10.0.0.9:87, http://10.0.0.9:88")
 	t.Setenv("BATON_APP", `{"url":"x"}`)
+	t.Setenv("BATON_RAFTIFY_ENCRYPT", strings.Repeat("ab", 32)) // must be ignored
 	files, err := batonProgram().Open(filepath.Join(dir, "node2", "config.json"))
 	if err != nil {
 		t.Fatal(err)
@@ -226,7 +227,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 	if r.ID != "node2" || r.BindAddr != "10.0.0.2" || r.BindPort != 7000 || r.Expect != 3 || r.MaxNodes != 3 ||
 		r.Peers[2].ID != "node3" || r.Peers[2].Addr != "10.0.0.3:7000" ||
 		r.Timings().Heartbeat != 10*time.Millisecond ||
-		r.DemoteAfter != 10*time.Minute {
+		r.DemoteAfter != 10*time.Minute || r.Encrypt != nil {
 		t.Errorf("raftify = %+v", r)
 	}
 	if cfg.Peer.Listen != "10.0.0.2:7001" || cfg.Peer.Peers[0].Addr != "10.0.0.1:7001" ||

@@ -22,6 +22,7 @@ var update = flag.Bool("update", false, "regenerate the list of metrics in MONIT
 
 // The guide's list of metrics is up to date. With -update, the test regenerates it.
 func TestMetricList(t *testing.T) {
+	t.Chdir(rulesDir)
 	const (
 		guide   = "../../node/docs/MONITORING.md"
 		command = "go test ./node/internal/e2e/monitoring -run TestMetricList -update"

@@ -1,5 +1,5 @@
-// Package monitoring tests the alert rules and Grafana dashboards in this directory, using promtool and a Prometheus
-// server that scrapes real nodes.
+// Package monitoring tests the alert rules and Grafana dashboards in scripts/monitoring, using promtool and a
+// Prometheus server that scrapes real nodes.
 package monitoring
 
 import (
@@ -28,12 +28,12 @@ import (
 // asBaton is the environment variable that makes the test binary run as baton.
 const asBaton = "TEST_AS_BATON"
 
+// rulesDir contains the files under test, and is the working directory of every test.
+const rulesDir = "../../../../scripts/monitoring"
+
 func TestMain(m *testing.M) {
 	if os.Getenv(asBaton) != "" {
 		cli.Main("baton", chain.Ledger{})
-	}
-	if err := os.Chdir("../../../../scripts/monitoring"); err != nil {
-		panic(err)
 	}
 	m.Run()
 }
@@ -72,6 +72,7 @@ func promtool(t *testing.T, input string, args ...string) {
 
 // Every health reason must have an alert, and every alert must have a test.
 func TestRules(t *testing.T) {
+	t.Chdir(rulesDir)
 	rules := read(t, "alerts.yml")
 	for _, reason := range health.Reasons() {
 		if !regexp.MustCompile(`["|]` + string(reason) + `["|]`).MatchString(rules) {
@@ -83,6 +84,7 @@ func TestRules(t *testing.T) {
 
 // Every bridge alert must have a test, and may use only metrics that the bridge roles export.
 func TestBridgeRules(t *testing.T) {
+	t.Chdir(rulesDir)
 	rules := read(t, "bridge-alerts.yml")
 	files, err := filepath.Glob("../../node/internal/modules/bridge/*.go")
 	must(t, err)
@@ -103,6 +105,7 @@ func TestBridgeRules(t *testing.T) {
 // Every baton-validator alert must have a test, and every query in its dashboard must be valid. The tests in
 // cmd/validator check the metric names against a running signer.
 func TestValidatorRules(t *testing.T) {
+	t.Chdir(rulesDir)
 	var board struct {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
@@ -161,6 +164,7 @@ func checkLinks(t *testing.T, rules string) {
 
 // A node reports some reasons for only a limited time after an event. Every reason must raise an alert in that time.
 func TestAlertsFireBeforeReasonsExpire(t *testing.T) {
+	t.Chdir(rulesDir)
 	need(t, "promtool")
 	lasts := regexp.MustCompile(`TroubleLasts = (\d+) \* time.Minute`).
 		FindStringSubmatch(read(t, "../../node/internal/execution/appreport.go"))
@@ -260,6 +264,7 @@ func startPrometheus(t *testing.T, port int, urls []string) prometheus {
 // The rules and the dashboard may use only metrics that nodes export, and failures in a real cluster must trigger the
 // right alerts.
 func TestRealPrometheus(t *testing.T) {
+	t.Chdir(rulesDir)
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}

@@ -32,7 +32,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// store is a fake object store with fault injection. Package node/internal/modules/s3/s3test tests against a real store.
+// store is a fake object store with fault injection. Package node/internal/modules/s3/s3test tests against a real
+// store.
 type store struct {
 	mu       sync.Mutex
 	objects  map[string][]byte

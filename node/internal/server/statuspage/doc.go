@@ -1,5 +1,5 @@
-// Package statuspage contains the status page that every node serves at / on its API port. The page shows the leader and its
-// lease, each member's replication progress, the latest blocks and transactions, the leadership history, the
+// Package statuspage contains the status page that every node serves at / on its API port. The page shows the leader
+// and its lease, each member's replication progress, the latest blocks and transactions, the leadership history, the
 // application's maps, and a search box. A second page, at /docs, renders the OpenAPI document.
 //
 // The page consists of HTML, CSS and JavaScript modules, which are embedded unmodified. There is no framework and no

@@ -4,8 +4,8 @@
 // them from genesis. The state is checkpointed and pruned along the way, which scatters its entries over the database
 // as long use does. A state that was written all at once is several times cheaper to read.
 //
-// This package works on open stores. Package node/internal/launch/agedcluster applies it to a cluster of real processes. It signs
-// blocks without consensus, so it must never be linked into the product.
+// This package works on open stores. Package node/internal/launch/agedcluster applies it to a cluster of real
+// processes. It signs blocks without consensus, so it must never be linked into the product.
 package aged
 
 import (

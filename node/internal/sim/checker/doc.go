@@ -1,5 +1,5 @@
-// Package checker checks whether a cluster upheld its guarantees during a demo, a simulation or a chaos run. It does not
-// trust the nodes, and it checks the same history with several independent methods. The last two methods are
+// Package checker checks whether a cluster upheld its guarantees during a demo, a simulation or a chaos run. It does
+// not trust the nodes, and it checks the same history with several independent methods. The last two methods are
 // implemented in package histories:
 //
 //	input                                          check                                                    invariants

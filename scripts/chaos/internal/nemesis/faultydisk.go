@@ -32,8 +32,8 @@ func faultyDiskKinds() []Kind {
 	}
 }
 
-// diskFault injects one of the disk faults in node/internal/sim/faultmachine. If mustExit is set, the fault must make the
-// node exit.
+// diskFault injects one of the disk faults in node/internal/sim/faultmachine. If mustExit is set, the fault must make
+// the node exit.
 func diskFault(leader, mustExit bool, fault string) injector {
 	return func(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 		i, err := w.reserveKillable(ctx, rng, leader)

@@ -1,5 +1,6 @@
-// Command aged gives a test cluster of the built-in ledger a long chain and a large state. Never run it on a real
-// chain, because it signs blocks without consensus. For another application, use package node/internal/launch/agedcluster.
+// Command agechain gives a test cluster of the built-in ledger a long chain and a large state. Never run it on a real
+// chain, because it signs blocks without consensus. For another application, use package
+// node/internal/launch/agedcluster.
 //
 // To create a stopped cluster on loopback whose chain spans a year:
 //
@@ -33,7 +34,7 @@ import (
 func main() {
 	debug.SetGCPercent(200)
 	if err := run(context.Background()); err != nil {
-		fmt.Fprintln(os.Stderr, "aged:", err)
+		fmt.Fprintln(os.Stderr, "agechain:", err)
 		os.Exit(1)
 	}
 }

@@ -47,8 +47,8 @@ func TestTransaction(t *testing.T) {
 	}
 }
 
-// The test vector is a common example in descriptions of CREATE. The tests in node/internal/modules/bridge/evmtest compare more
-// cases against go-ethereum.
+// The test vector is a common example in descriptions of CREATE. The tests in node/internal/modules/bridge/evmtest
+// compare more cases against go-ethereum.
 func TestContractAddress(t *testing.T) {
 	sender, err := ethsig.ParseAddress("0x6ac7ea33f8831ea9dcc53393aaa88b25a785dbf0")
 	if err != nil {
