@@ -21,8 +21,8 @@ func (s *Store) load() error {
 		return err
 	}
 	if st.missingTail != nil {
-		s.opts.Logger.Error().Err(st.missingTail.cause).Uint64("height", uint64(st.position.height)).Uint64("promised",
-			uint64(st.missingTail.promised.height)).
+		s.opts.Logger.Error().Err(st.missingTail.cause).Uint64("height", uint64(st.position.height)).
+			Uint64("acknowledged", uint64(st.missingTail.promised.height)).
 			Msg("store: acknowledged blocks are corrupt or missing; the node will fetch them from its peers")
 	}
 	s.summary.Store(st)

@@ -23,16 +23,16 @@ type Backup struct {
 	To string `json:"to"`
 	// Recipient is the public key (age1...) to which backups are encrypted, as printed by `baton key backup`.
 	Recipient string `json:"recipient"`
-	// Keep is the number of days for which one state snapshot per day is retained. The 12 snapshots with the greatest
-	// heights, and one snapshot for each of the last 24 hours, are retained as well.
-	Keep int `json:"keep" unit:"days"`
+	// KeepDays is the number of days for which one state snapshot per day is retained. The 12 snapshots with the
+	// greatest heights, and one snapshot for each of the last 24 hours, are retained as well.
+	KeepDays int `json:"keep_days" unit:"days"`
 }
 
 func (b *Backup) validate(p *settings.Problems) {
 	if _, err := age.ParseX25519Recipient(b.Recipient); err != nil && b.Recipient != "" {
 		p.Add("backup.recipient", "(hidden)", "the public key that `key backup` prints: age1...")
 	}
-	p.InRange("backup.keep", b.Keep, 1, 100_000)
+	p.InRange("backup.keep_days", b.KeepDays, 1, 100_000)
 }
 
 // BackupKey is the content of a backup key file.

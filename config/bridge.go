@@ -28,11 +28,11 @@ type Bridge struct {
 	// Poll is how often the external chain is polled for new events.
 	Poll settings.Duration `json:"poll"`
 	// Rank staggers the submitters so that they do not all send the same payment. A submitter with rank N waits N
-	// times its patience before it sends a payment.
+	// times resend_after before it sends a payment.
 	Rank int `json:"rank" unit:"rank"`
-	// Patience is how long a submitter waits for a payment to be included in an external block before it resends the
+	// ResendAfter is how long a submitter waits for a payment to be included in an external block before it resends the
 	// payment with a higher fee.
-	Patience settings.Duration `json:"patience"`
+	ResendAfter settings.Duration `json:"resend_after"`
 	// MaxFeeGwei is the maximum fee per unit of gas that a submitter will pay.
 	MaxFeeGwei int `json:"max_fee_gwei" unit:"gwei"`
 }
@@ -51,7 +51,7 @@ const (
 func (b Bridge) withDefaults() Bridge {
 	b.Finality = cmp.Or(b.Finality, defaultFinality)
 	b.Poll = cmp.Or(b.Poll, defaultPoll)
-	b.Patience = cmp.Or(b.Patience, defaultPatience)
+	b.ResendAfter = cmp.Or(b.ResendAfter, defaultPatience)
 	b.MaxFeeGwei = cmp.Or(b.MaxFeeGwei, defaultMaxFeeGwei)
 	return b
 }
@@ -132,7 +132,7 @@ func (b *Bridge) validate(p *settings.Problems, field string) {
 	for _, d := range []struct {
 		name  string
 		value settings.Duration
-	}{{".poll", b.Poll}, {".patience", b.Patience}} {
+	}{{".poll", b.Poll}, {".resend_after", b.ResendAfter}} {
 		if d.value.Std() < 10*time.Millisecond || d.value.Std() > time.Hour {
 			p.Add(field+d.name, d.value.Std(), "10ms to 1h")
 		}

@@ -204,7 +204,7 @@ func TestParseRefuses(t *testing.T) {
 		{"log.level", "loud", "log.level is"},
 		{"log.format", "xml", "log.format is"},
 		{"limits.body_bytes", 1 << 20, "limits.body_bytes: unknown key"},
-		{"limits.open_requests", 0, "limits.open_requests is 0"},
+		{"limits.concurrent_submits", 0, "limits.concurrent_submits is 0"},
 		{"limits.connections", -5, "limits.connections is -5"},
 		{"limits.state_cache_bytes", 1000, "limits.state_cache_bytes is 1000"},
 		{"state.keep", 0, "state.keep is 0"},
@@ -329,18 +329,18 @@ func TestValidateJoinsAllProblems(t *testing.T) {
 func TestEnvironmentOverrides(t *testing.T) {
 	valid := validJSON(t)
 	env := map[string]string{
-		"BATON_ID":                 "node2",
-		"BATON_RAFTIFY_BIND_PORT":  "7010",
-		"BATON_PEER_LISTEN":        "127.0.0.1:7011",
-		"BATON_API_LISTEN":         ":8080",
-		"BATON_API_PAGE":           "false",
-		"BATON_DATA_DIR":           "/var/lib/baton",
-		"BATON_META_DIR":           "meta",
-		"BATON_RAFTIFY_KICK_AFTER": "1h",
-		"BATON_RAFTIFY_PEER_LIST":  "127.0.0.1:7000, 127.0.0.1:7010",
-		"BATON_RAFTIFY_EXPECT":     "2",
-		"BATON_LOG_LEVEL":          "",
-		"BATON_LIMITS_OPEN_READS":  "9",
+		"BATON_ID":                      "node2",
+		"BATON_RAFTIFY_BIND_PORT":       "7010",
+		"BATON_PEER_LISTEN":             "127.0.0.1:7011",
+		"BATON_API_LISTEN":              ":8080",
+		"BATON_API_PAGE":                "false",
+		"BATON_DATA_DIR":                "/var/lib/baton",
+		"BATON_META_DIR":                "meta",
+		"BATON_RAFTIFY_KICK_AFTER":      "1h",
+		"BATON_RAFTIFY_PEER_LIST":       "127.0.0.1:7000, 127.0.0.1:7010",
+		"BATON_RAFTIFY_EXPECT":          "2",
+		"BATON_LOG_LEVEL":               "",
+		"BATON_LIMITS_CONCURRENT_READS": "9",
 		"BATON_PEER_PEERS": `[{"id":"node1","addr":"127.0.0.1:7001","public_key":"` + strings.Repeat("01", 32) + `"},
 			{"id":"node2","addr":"127.0.0.1:7011","public_key":"` + strings.Repeat("02", 32) + `"}]`,
 		"BATON_SERVICE_HOST": "made up by a container platform",
@@ -351,7 +351,7 @@ func TestEnvironmentOverrides(t *testing.T) {
 	}
 	if cfg.ID != "node2" || cfg.Raftify.BindPort != 7010 || cfg.API.Listen != ":8080" || cfg.API.Page ||
 		cfg.Log.Level != "info" ||
-		cfg.Raftify.KickAfter.Std() != time.Hour || cfg.Limits.OpenReads != 9 || len(cfg.Peer.Peers) != 2 ||
+		cfg.Raftify.KickAfter.Std() != time.Hour || cfg.Limits.ConcurrentReads != 9 || len(cfg.Peer.Peers) != 2 ||
 		!reflect.DeepEqual(cfg.Raftify.PeerList, []string{"127.0.0.1:7000", "127.0.0.1:7010"}) {
 		t.Errorf("config = %+v", cfg)
 	}

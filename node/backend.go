@@ -171,8 +171,8 @@ func (n *Node) selfStatus() api.NodeReport {
 	r.FreeBytes = n.health.FreeBytes()
 	r.LeadsLast = n.cfg.LeadLast
 	r.PendingRestart = n.base.PendingRestart()
-	if r.Speed, r.YieldedMs = n.speed.Report(); n.health.Impaired() {
-		r.Speed = api.Speed{}
+	if r.Latency, r.SinceYieldMs = n.speed.Report(); n.health.Impaired() {
+		r.Latency = api.Latency{}
 	}
 	version := n.raft.Status().Cfg.Version
 	r.ConfigTerm, r.ConfigVersion = uint64(version.CTerm), version.Ver
@@ -180,8 +180,8 @@ func (n *Node) selfStatus() api.NodeReport {
 		r.LeaderReason = reason
 	}
 	if r.Empty {
-		r.NoBootstrap = n.noBootstrap
-		r.Permitted = n.permitted.Load()
+		r.BootstrapBlocker = n.noBootstrap
+		r.BootstrapPermitted = n.permitted.Load()
 	}
 	return r
 }
@@ -286,7 +286,7 @@ func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer) error {
 	return nil
 }
 
-// SetChainLimit changes Limits.ChainBytes and Limits.ChainBurst, which limit how fast the chain may grow while this
+// SetChainLimit changes Limits.GrowthRate and Limits.GrowthBurst, which limit how fast the chain may grow while this
 // node is the leader.
 func (n *Node) SetChainLimit(bytesPerSecond, burst int) {
 	n.growth.Set(time.Now(), bytesPerSecond, burst)

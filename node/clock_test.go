@@ -43,7 +43,7 @@ func leadWithWrongClock(t *testing.T, by time.Duration, tune func(*Config)) time
 	t.Helper()
 	c := newCluster(t, 3, tune)
 	for _, i := range []int{1, 2} {
-		c.cfgs[i].Limits.FreeBytes = 1 << 50
+		c.cfgs[i].Limits.MinFreeBytes = 1 << 50
 	}
 	c.moveClock(0, by)
 	c.startAll()

@@ -25,7 +25,7 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 	// A volume that is mounted late hides the empty directory in which the node has started. That directory contains
 	// no chain, so do not warn against the restart that fixes the problem.
 	if f.Cluster.ConfigVersion == 0 && f.Tip == 0 {
-		problems = slices.DeleteFunc(problems, func(p api.Problem) bool { return p.Reason == api.ReasonDamaged })
+		problems = slices.DeleteFunc(problems, func(p api.Problem) bool { return p.Reason == api.ReasonCorrupt })
 	}
 	// Skip the key check on a node that has not joined yet. It has only block 0, whose key may not be the key that the
 	// cluster currently uses.
@@ -33,11 +33,12 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 		problems = append(problems, health.NewProblem(api.ReasonProcessorKey, "%v", err))
 		// report the stall even if no client is waiting
 		if errors.Is(err, keyring.ErrMissing) && n.view.Load().Leading {
-			problems = append(problems, health.NewProblem(api.ReasonStalled, "it is the leader but cannot sign blocks"))
+			problems = append(problems,
+				health.NewProblem(api.ReasonCommitStalled, "it is the leader but cannot sign blocks"))
 		}
 	}
 	if err := n.agent.Check(); err != nil {
-		problems = append(problems, health.NewProblem(api.ReasonOtherCluster, "%v", err))
+		problems = append(problems, health.NewProblem(api.ReasonClusterMismatch, "%v", err))
 	}
 	if err := n.marker.Failure(); err != nil {
 		p := health.NewProblem(api.ReasonDiskFailing, "meta_dir: %v", err)
@@ -50,10 +51,10 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 		}
 		if text := n.genesisCheck.Mismatch(m.ID); text != "" && f.Links[m.ID].Connected {
 			problems = append(problems,
-				health.NewProblem(api.ReasonOtherChain, "%s (that machine is %s)", text, m.Addr))
+				health.NewProblem(api.ReasonChainMismatch, "%s (that machine is %s)", text, m.Addr))
 		}
 	}
-	if _, found := health.Find(problems, api.ReasonStalled, api.ReasonStuck, api.ReasonNoLeader); found {
+	if _, found := health.Find(problems, api.ReasonCommitStalled, api.ReasonSyncStalled, api.ReasonNoLeader); found {
 		n.prober.Suspect()
 	}
 	return problems
@@ -107,7 +108,7 @@ func (n *Node) Ready() error {
 	}
 	if v.Leader == "" || v.Leader == n.cfg.ID && !v.Leading {
 		if p, found := health.Find(problems, api.ReasonRemoved, api.ReasonReplaced, api.ReasonNoCluster,
-			api.ReasonCutOff, api.ReasonNoMajority, api.ReasonNoLeader); found {
+			api.ReasonIsolated, api.ReasonNoMajority, api.ReasonNoLeader); found {
 			return fmt.Errorf("%s. %s", p.Text, p.Next)
 		}
 		return errors.New("no contact with a leader")
@@ -117,7 +118,7 @@ func (n *Node) Ready() error {
 	}
 	_, leaderLacksCode := health.Find(n.peerStatus.Report(v.Leader).Problems, api.ReasonCodeMissing)
 	unlinked, isUnlinked := health.Find(problems, api.ReasonPeerLink)
-	stuck, isStuck := health.Find(problems, api.ReasonStuck)
+	stuck, isStuck := health.Find(problems, api.ReasonSyncStalled)
 	switch {
 	case v.Leading:
 	case n.genesisCheck.Mismatch(v.Leader) != "":

@@ -18,8 +18,8 @@ func TestClusterUnderFloods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			cfg.Limits.Connections = 48
-			cfg.Limits.OpenRequests = 12
-			cfg.Limits.OpenReads = 12
+			cfg.Limits.ConcurrentSubmits = 12
+			cfg.Limits.ConcurrentReads = 12
 			cfg.Limits.EventStreams = 12
 			cfg.Limits.HeldBytes = 2 * cfg.Limits.BodyBytes
 		})

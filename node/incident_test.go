@@ -161,7 +161,7 @@ func TestFrozenNodeIsNotReady(t *testing.T) {
 // and its alarms, but remain ready.
 func TestFullDisksAreReportedAndReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := running(t, 3, func(cfg *Config) { cfg.Limits.FreeBytes = 1 << 50 })
+		c, _ := running(t, 3, func(cfg *Config) { cfg.Limits.MinFreeBytes = 1 << 50 })
 		for i, n := range c.nodes {
 			c.problem(i, api.ReasonDiskFull)
 			c.verdict(i, "NO SPACE")
@@ -205,7 +205,7 @@ func (c *testCluster) timeline(i int) (text string) {
 	for _, a := range c.nodes[i].Inspect(c.t.Context(), api.TopicHistory) {
 		var entries []api.HistoryEntry
 		if a.Error == "" {
-			if err := json.Unmarshal(a.Answer, &entries); err != nil {
+			if err := json.Unmarshal(a.Result, &entries); err != nil {
 				c.t.Fatal(err)
 			}
 		}

@@ -54,7 +54,7 @@ func (p *peerHandler) Inspect(ctx context.Context, topic api.Topic) (any, error)
 		return n.peerStatus.Collect(ctx), nil
 	case api.TopicHistory:
 		return n.journal.Entries(), nil
-	case api.TopicCheckup:
+	case api.TopicDiagnostics:
 		return n.checkup(ctx), nil
 	case api.TopicSettings:
 		return n.settings(), nil
@@ -62,8 +62,8 @@ func (p *peerHandler) Inspect(ctx context.Context, topic api.Topic) (any, error)
 	return nil, fmt.Errorf("this binary does not support the inspection topic %.32q", topic)
 }
 
-func (n *Node) checkup(ctx context.Context) api.Checkup {
-	c := api.Checkup{Paths: n.prober.Paths(ctx), ElectionTimeoutMs: n.examiner.ElectionTimeout.Milliseconds()}
+func (n *Node) checkup(ctx context.Context) api.Diagnostics {
+	c := api.Diagnostics{Paths: n.prober.Paths(ctx), ElectionTimeoutMs: n.examiner.ElectionTimeout.Milliseconds()}
 	c.BackupKey = *n.backupKey.Load()
 	health.MeasureFsync(n.cfg.Machine.Disk, n.cfg.DataDir, &c)
 	if offset, known := n.clocks.Offset(); known && n.raft.Status().Cfg.Version.Ver > 0 {

@@ -24,7 +24,7 @@ func (n *Node) electionEvent(e core.Event) {
 	case core.EventAlarm:
 		n.base.Monitor.Alarm(health.AlarmElection)
 	case core.EventStale:
-		n.base.Monitor.Alarm(health.AlarmOldDir)
+		n.base.Monitor.Alarm(health.AlarmStaleDir)
 	case core.EventTransfer:
 		if e.Role != core.RoleLeader {
 			n.transferTerm = e.Term + 1
@@ -50,7 +50,7 @@ func (n *Node) electionEvent(e core.Event) {
 
 // electionLogger returns the logger for the election, which uses slog.
 func electionLogger(log zerolog.Logger) *slog.Logger {
-	return slog.New(withoutTime{zerolog.NewSlogHandler(log.With().Str("part", "raftify").Logger())})
+	return slog.New(withoutTime{zerolog.NewSlogHandler(log.With().Str("component", "raftify").Logger())})
 }
 
 // withoutTime is a slog.Handler that strips the timestamp from records, because Config.Logger adds its own.

@@ -86,7 +86,7 @@ func (n *Node) collectFollowers(ch base.Samples) {
 		if !inThisTerm {
 			height = m.Height // from its last status report
 		}
-		if m.ID != c.Node && (inThisTerm || m.HeardMs >= 0) {
+		if m.ID != c.Node && (inThisTerm || m.ReportAgeMs >= 0) {
 			lag := max(c.Height, height) - height
 			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(lag), m.ID)
 		}
@@ -120,9 +120,9 @@ func (n *Node) collect(ch base.Samples) {
 	gauge("mempool_transactions", "Transactions waiting to be included in a block.", float64(waiting))
 	gauge("mempool_bytes", "Total size of the transactions waiting to be included in a block.", float64(waitingBytes))
 	if left, limited := n.growth.Left(time.Now()); limited {
-		gauge("chain_limit_left_bytes", "Remaining burst allowance of the chain growth limit, in bytes.", left)
+		gauge("growth_limit_remaining_bytes", "Remaining burst allowance of the chain growth limit, in bytes.", left)
 	}
-	counter("chain_limit_refused_total", "Transactions refused because the chain grew too fast.", n.growth.Refused())
+	counter("growth_limit_refused_total", "Transactions refused because the chain grew too fast.", n.growth.Refused())
 	load := n.submit.Load()
 	gauge("pending_transactions", "Transactions submitted to this node that are not final yet.",
 		float64(load.Transactions))
@@ -136,7 +136,7 @@ func (n *Node) collect(ch base.Samples) {
 	counter("peer_sent_bytes_total", "Bytes of frames sent to peers.", l.BytesOut)
 	counter("peer_received_frames_total", "Frames received from peers.", l.FramesIn)
 	counter("peer_sent_frames_total", "Frames sent to peers.", l.FramesOut)
-	counter("peer_frames_lost_total", "Frames lost because a queue was full or a connection was lost.", l.Drops)
+	counter("peer_frames_dropped_total", "Frames lost because a queue was full or a connection was lost.", l.Drops)
 	counter("peer_refused_total", "Connections on the peer port that were refused.", l.Refused)
 	gauge("peer_queued_bytes", "Bytes queued for sending to peers.", float64(l.QueuedBytes))
 
@@ -147,7 +147,7 @@ func (n *Node) collect(ch base.Samples) {
 	counter("election_messages_malformed_total", "Malformed datagrams on the gossip port.", g.Malformed)
 	counter("election_messages_replayed_total",
 		"Datagrams on the gossip port that were replayed, or that started a session.", g.Replayed)
-	counter("election_messages_lost_total", "Election messages dropped because a queue was full.", g.Overflow)
+	counter("election_messages_dropped_total", "Election messages dropped because a queue was full.", g.Overflow)
 
 	d := n.store.Stats()
 	counter("store_batches_total", "Atomic changes written to the block store.", d.Batches)
@@ -175,17 +175,17 @@ func (n *Node) collect(ch base.Samples) {
 	counter("sync_sent_bytes_total",
 		"Bytes of snapshots and blocks sent to nodes that are catching up.", n.base.Sync.Sent())
 	p, syncing := n.base.Installer.Progress()
-	counter("sync_states_total", "Snapshots that this node has installed.", n.finals.Installs())
+	counter("sync_snapshots_total", "Snapshots that this node has installed.", n.finals.Installs())
 	gauge("syncing", "1 while a snapshot is being transferred.", base.Truth(syncing))
 	gauge("sync_height", "Height of the snapshot in the current or most recent transfer.", float64(p.Height))
-	gauge("sync_done", "Fraction of the current snapshot that has arrived, from 0 to 1.", p.Done)
+	gauge("sync_progress_ratio", "Fraction of the current snapshot that has arrived, from 0 to 1.", p.Done)
 	gauge("sync_chunks", "Chunks stored so far from the snapshot that is being transferred.", float64(p.Chunks))
 	gauge("sync_bytes_per_second", "Download rate of the current snapshot transfer.", p.BytesPerSecond)
 	gauge("sync_remaining_seconds",
 		"Estimated time until the current snapshot transfer completes.", p.Remaining.Seconds())
 	counter("sync_received_bytes_total", "Bytes received in the current or the last snapshot transfer.", p.Bytes)
-	counter("damaged_total", "Corrupt blocks and states detected on this node.", n.base.Repairer.Damaged())
-	counter("repaired_total", "Corrupt blocks that were repaired.", n.base.Repairer.Repaired())
+	counter("corruptions_total", "Corrupt blocks and states detected on this node.", n.base.Repairer.Damaged())
+	counter("repaired_blocks_total", "Corrupt blocks that were repaired.", n.base.Repairer.Repaired())
 	counter("scrub_passes_total",
 		"Scrub passes, each of which checks the state and all blocks for corruption.", n.base.Scrubber.Passes())
 	counter("scrub_bytes_total",

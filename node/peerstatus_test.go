@@ -36,7 +36,7 @@ func TestClusterStatus(t *testing.T) {
 			leaders := 0
 			for _, j := range up {
 				m := member(t, &all, c.cfgs[j].ID)
-				if !m.Alive || m.HeardMs < 0 || m.Height != 1 || m.Lag != 0 || m.Tip != 1 || !m.Ready ||
+				if !m.Alive || m.ReportAgeMs < 0 || m.Height != 1 || m.Lag != 0 || m.Tip != 1 || !m.Ready ||
 					m.Health != "ok" || m.API != c.url(j) || len(m.CodeVersions) != 1 {
 					return false
 				}

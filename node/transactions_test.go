@@ -86,7 +86,7 @@ func TestFloodOfSelfTransfers(t *testing.T) {
 					switch status, e := c.post(user%3, c.selfTransfer(user, nonce, size, 0)); {
 					case status == 200:
 						nonce++
-					case status == 429 && strings.Contains(e.Message, "limits.chain_bytes"):
+					case status == 429 && strings.Contains(e.Message, "limits.growth_rate"):
 						size /= 2
 					default:
 						t.Errorf("attacker %d, nonce %d: %d %+v", user, nonce, status, e)

@@ -33,9 +33,9 @@ type (
 	// registerResponse contains the cluster's sign state, which is at least as recent as the request.
 	registerResponse struct {
 		State []byte `json:"state"`
-		// Asked maps each chain of the running signer to the highest height that its nodes are currently asking to
+		// Requested maps each chain of the running signer to the highest height that its nodes are currently asking to
 		// sign, or to 0 if there is no such request.
-		Asked map[string]int64 `json:"asked"`
+		Requested map[string]int64 `json:"requested"`
 	}
 	transferRequest struct {
 		To string `json:"to"`
@@ -89,9 +89,9 @@ func (c *control) register(ctx context.Context, request []byte) (registerRespons
 	case err != nil:
 		return registerResponse{}, err
 	}
-	out := registerResponse{State: state, Asked: map[string]int64{}}
+	out := registerResponse{State: state, Requested: map[string]int64{}}
 	for _, v := range c.validators {
-		out.Asked[v.ID] = v.latest().Height
+		out.Requested[v.ID] = v.latest().Height
 	}
 	return out, nil
 }

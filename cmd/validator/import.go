@@ -75,7 +75,7 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 		return err
 	}
 	var running bool
-	if in.Asked, running = before.Asked[chain.ID]; !running {
+	if in.Asked, running = before.Requested[chain.ID]; !running {
 		return fmt.Errorf("the running signer is not configured for chain %q: restart it to load the current config",
 			chain.ID)
 	}

@@ -78,7 +78,7 @@ func runCommand() *cobra.Command {
 				return run(cmd.Context(), cfg, log)
 			}
 			logs.ReportTo(log)
-			return run(cmd.Context(), cfg, log, logs.Metric("baton_validator_log_lines_lost_total",
+			return run(cmd.Context(), cfg, log, logs.Metric("baton_validator_log_lines_dropped_total",
 				"Log lines dropped because the log reader was too slow or had exited."))
 		}),
 	}

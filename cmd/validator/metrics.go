@@ -26,9 +26,9 @@ var (
 		{signstate.ErrForeign, "refused", "foreign_signature"},
 		{signstate.ErrImportDistance, "refused", "old_import"},
 		{signstate.ErrJump, "refused", "jump"},
-		{signstate.ErrKey, "refused", "other_key"},
+		{signstate.ErrKey, "refused", "key_mismatch"},
 		{signstate.ErrVersion, "refused", "unreadable_state"},
-		{errOtherChain, "refused", "other_chain"},
+		{errOtherChain, "refused", "chain_mismatch"},
 	}
 	otherOutcome = outcome{result: "refused", reason: "malformed"}
 )

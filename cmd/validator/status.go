@@ -55,14 +55,14 @@ const (
 	reasonPerformance reason = "performance"
 	reasonMachineDown reason = "machine_down"
 	reasonMembers     reason = "members"
-	reasonOtherKey    reason = "other_key"
+	reasonKeyMismatch reason = "key_mismatch"
 	reasonNodeDown    reason = "node_down"
 )
 
 var verdicts = map[reason]verdict{
 	reasonUnreadable: verdictCritical, reasonNoLeader: verdictCritical, reasonNotImported: verdictCritical,
 	reasonSilent: verdictCritical, reasonPerformance: verdictWarning, reasonMachineDown: verdictWarning,
-	reasonMembers: verdictWarning, reasonOtherKey: verdictWarning, reasonNodeDown: verdictWarning,
+	reasonMembers: verdictWarning, reasonKeyMismatch: verdictWarning, reasonNodeDown: verdictWarning,
 	reasonForeign: verdictCritical, reasonUnwatched: verdictWarning,
 }
 
@@ -93,9 +93,9 @@ type (
 		Nodes     []nodeStatus `json:"nodes"`
 		Connected bool         `json:"connected"` // at least one node is connected
 		Open      bool         `json:"open"`
-		// OtherKey is true if this machine's validator key differs from the key that the chain was imported with, in
+		// KeyMismatch is true if this machine's validator key differs from the key that the chain was imported with, in
 		// which case this machine cannot sign.
-		OtherKey bool `json:"other_key"`
+		KeyMismatch bool `json:"key_mismatch"`
 		// Last is the latest signed or imported height/round/step. The cluster signs new messages only above it.
 		Last string `json:"last"`
 		// Height and Round identify the last signature by any machine in the cluster. They are 0 if there is none.
@@ -190,7 +190,7 @@ func (s *statusResponse) examineChain(v *validator, state signstate.State, known
 		silence = max(silence, time.Since(time.Unix(0, chain.Entries[i].Time)))
 	}
 	out := chainStatus{
-		ID: v.ID, Open: chain.Open(), OtherKey: chain.Open() && chain.Key != keyOf(v.key),
+		ID: v.ID, Open: chain.Open(), KeyMismatch: chain.Open() && chain.Key != keyOf(v.key),
 		Last: chain.Newest().String(), Height: chain.LastSigned().Height, Round: chain.LastSigned().Round,
 		Silence: silence.Seconds(),
 	}
@@ -228,9 +228,9 @@ func (s *statusResponse) examineChain(v *validator, state signstate.State, known
 	default:
 		s.checkCommits(v, out.Height)
 	}
-	if out.OtherKey {
-		s.add(reasonOtherKey, "chain %s: this machine cannot sign because its validator key differs from the cluster's",
-			v.ID)
+	if out.KeyMismatch {
+		s.add(reasonKeyMismatch,
+			"chain %s: this machine cannot sign because its validator key differs from the cluster's", v.ID)
 	}
 }
 

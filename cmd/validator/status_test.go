@@ -81,7 +81,7 @@ func TestStatusSaysWhy(t *testing.T) {
 	other := ed25519.GenPrivKey()
 	write(t, h.load().Chains[0].Key, keyJSON(t, other, other.PubKey()))
 	h.start()
-	h.reports(reasonOtherKey, verdictWarning, "validator key differs")
+	h.reports(reasonKeyMismatch, verdictWarning, "validator key differs")
 	h.prints("key: MISSING", "export", "--out", t.TempDir())
 	h.reports(reasonNotImported, verdictCritical, "exported at 9/0/2")
 }

@@ -108,7 +108,7 @@ type Sync struct {
 	// chain. It is disabled by default.
 	Listen string `json:"listen"`
 	// Rate limits the total bandwidth that the node uses to help other nodes catch up. Keep it well above the rate at
-	// which the chain grows (limits.chain_bytes), or they may never finish. Requests from members that are repairing
+	// which the chain grows (limits.growth_rate), or they may never finish. Requests from members that are repairing
 	// corrupt data are exempt. 0 means no limit.
 	Rate int `json:"rate" unit:"bytes per second" reload:"yes"`
 	// Sources lists the sync.listen URLs of nodes from which to fetch the chain, in addition to the cluster members.

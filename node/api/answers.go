@@ -78,7 +78,7 @@ func Overloaded(after time.Duration) *Error {
 func ChainLimit(after time.Duration) *Error {
 	return &Error{
 		Status: http.StatusTooManyRequests, Code: CodeOverloaded, RetryAfter: orDefault(after),
-		Message: "the chain has reached the growth rate allowed by limits.chain_bytes, and large transactions are " +
+		Message: "the chain has reached the growth rate allowed by limits.growth_rate, and large transactions are " +
 			"refused first: try again later",
 	}
 }

@@ -49,13 +49,13 @@ type HeightRange struct {
 type BackupRecord struct {
 	// State is the name of the latest state snapshot, or "" if there is none. Newest describes that snapshot.
 	State  string `json:"state"`
-	Newest Backup `json:"newest"`
+	Latest Backup `json:"latest"`
 	// StateTime is when that snapshot was taken, in Unix milliseconds, or 0 if there is none.
 	StateTime int64 `json:"state_time,omitempty"`
 	// Saved lists the ranges of backed-up blocks in ascending order. Adjacent ranges are merged.
 	Saved []HeightRange `json:"saved,omitempty"`
-	// StateCostMs is how long the node took to send the last snapshot that it saved, in milliseconds.
-	StateCostMs int64 `json:"state_cost_ms"`
+	// StateExportMs is how long the node took to send the last snapshot that it saved, in milliseconds.
+	StateExportMs int64 `json:"state_export_ms"`
 	// Error is the reason why the last backup run failed, or "" if it succeeded.
 	Error string `json:"error"`
 	// Warning is the reason why the last backup run could not delete old snapshots, or "".

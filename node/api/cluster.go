@@ -55,9 +55,9 @@ type ClusterMember struct {
 	Voter bool   `json:"voter"`
 	Alive bool   `json:"alive"`
 	Held  bool   `json:"held,omitempty"`
-	// HeardMs is the age of the member's status report in milliseconds. It is 0 for the responding node. It is -1 if
-	// no report has arrived yet, in which case the reported fields are zero.
-	HeardMs int64 `json:"heard_ms"`
+	// ReportAgeMs is the age of the member's status report in milliseconds. It is 0 for the responding node. It is -1
+	// if no report has arrived yet, in which case the reported fields are zero.
+	ReportAgeMs int64 `json:"report_age_ms"`
 	// RTTMicros is the round-trip time of the last status request in microseconds.
 	RTTMicros int64 `json:"rtt_us"`
 	NodeReport
@@ -101,11 +101,11 @@ type NodeReport struct {
 	ConfigTerm    uint64 `json:"config_term,omitempty"`
 	ConfigVersion uint64 `json:"config_version,omitempty"`
 	// Empty is true until the node's data directory has joined a cluster. If such a node declines to bootstrap a
-	// cluster, NoBootstrap gives the reason.
-	Empty       bool   `json:"empty,omitempty"`
-	NoBootstrap string `json:"no_founder,omitempty"`
-	// Permitted is true while the node has permission to bootstrap the chain.
-	Permitted bool `json:"permitted,omitempty"`
+	// cluster, BootstrapBlocker gives the reason.
+	Empty            bool   `json:"empty,omitempty"`
+	BootstrapBlocker string `json:"bootstrap_blocker,omitempty"`
+	// BootstrapPermitted is true while the node has permission to bootstrap the chain.
+	BootstrapPermitted bool `json:"bootstrap_permitted,omitempty"`
 	// Starting is true while the node does not vote yet because it has only just started. Stopping is true while it is
 	// shutting down.
 	Starting bool `json:"starting,omitempty"`
@@ -116,11 +116,11 @@ type NodeReport struct {
 	// Exporting is the height at which the node started to export a state for a backup. It is 0 if no export is
 	// running, or if the node's last backup failed.
 	Exporting block.Height `json:"exporting,omitempty"`
-	// Speed contains the measurements used to move leadership away from slow nodes. It is zero while a health problem
+	// Latency contains the measurements used to move leadership away from slow nodes. It is zero while a health problem
 	// makes the node unfit to lead anyway.
-	Speed Speed `json:"speed,omitzero"`
-	// YieldedMs is how many milliseconds ago the node gave up leadership because it was slow, or 0 if it never has.
-	YieldedMs int64 `json:"yielded_ms,omitempty"`
+	Latency Latency `json:"latency,omitzero"`
+	// SinceYieldMs is how many milliseconds ago the node gave up leadership because it was slow, or 0 if it never has.
+	SinceYieldMs int64 `json:"since_yield_ms,omitempty"`
 	// LeadsLast is true if the node is configured to lead only while no other healthy node can.
 	LeadsLast bool `json:"leads_last,omitempty"`
 	// PendingRestart lists the changed config keys that take effect at the node's next restart. It also contains
@@ -153,8 +153,8 @@ type HistoryLoss struct {
 	EventsBelow block.Height `json:"events_below,omitempty"`
 }
 
-// Speed contains a node's recent performance measurements, in microseconds. A value of 0 means unknown.
-type Speed struct {
+// Latency contains a node's recent performance measurements, in microseconds. A value of 0 means unknown.
+type Latency struct {
 	// MinRTT is the shortest round-trip time from the node to a majority of the voters.
 	MinRTT int64 `json:"min_rtt_us,omitempty"`
 	// Jitter is the amount by which the 90th percentile round-trip time exceeds MinRTT, capped at 200 ms.

@@ -13,48 +13,48 @@ type Reason string
 
 // Problem reasons. node/docs/TROUBLESHOOTING.md explains each of them.
 const (
-	ReasonFrozen         Reason = "frozen"
-	ReasonRemoved        Reason = "removed"
-	ReasonReplaced       Reason = "replaced"
-	ReasonNoCluster      Reason = "no_cluster"
-	ReasonNoMajority     Reason = "no_majority"
-	ReasonNoLeader       Reason = "no_leader"
-	ReasonRecovering     Reason = "recovering"
-	ReasonCutOff         Reason = "cut_off"
-	ReasonLargePackets   Reason = "large_packets"
-	ReasonStalled        Reason = "stalled"
-	ReasonStuck          Reason = "stuck"
-	ReasonBehind         Reason = "behind"
-	ReasonPeerLink       Reason = "peer_link"
-	ReasonUDPLost        Reason = "udp_lost"
-	ReasonOtherChain     Reason = "other_chain"
-	ReasonOtherCluster   Reason = "other_cluster"
-	ReasonCodeMissing    Reason = "code_missing"
-	ReasonMigration      Reason = "migration"
-	ReasonUpgrade        Reason = "upgrade"
-	ReasonProcessorKey   Reason = "processor_key"
-	ReasonDiskFull       Reason = "disk_full"
-	ReasonDiskLow        Reason = "disk_low"
-	ReasonDiskFailing    Reason = "disk_failing"
-	ReasonDamaged        Reason = "damaged"
-	ReasonSlow           Reason = "slow"
-	ReasonClock          Reason = "clock"
-	ReasonApplication    Reason = "application"
-	ReasonNondeterminism Reason = "nondeterminism"
-	ReasonOtherProgram   Reason = "other_program"
-	ReasonHandler        Reason = "handler"
-	ReasonCrashed        Reason = "crashed"
-	ReasonKilled         Reason = "killed"
-	ReasonQuery          Reason = "query"
-	ReasonScheduled      Reason = "scheduled"
-	ReasonReplica        Reason = "replica"
-	ReasonIndex          Reason = "index"
-	ReasonIndexBehind    Reason = "index_behind"
-	ReasonWebhook        Reason = "webhook"
-	ReasonBridge         Reason = "bridge"
-	ReasonBackup         Reason = "backup"
-	ReasonCertificate    Reason = "certificate"
-	ReasonHistoryMissing Reason = "history_missing"
+	ReasonUnresponsive    Reason = "unresponsive"
+	ReasonRemoved         Reason = "removed"
+	ReasonReplaced        Reason = "replaced"
+	ReasonNoCluster       Reason = "no_cluster"
+	ReasonNoMajority      Reason = "no_majority"
+	ReasonNoLeader        Reason = "no_leader"
+	ReasonRecovering      Reason = "recovering"
+	ReasonIsolated        Reason = "isolated"
+	ReasonLargePackets    Reason = "large_packets"
+	ReasonCommitStalled   Reason = "commit_stalled"
+	ReasonSyncStalled     Reason = "sync_stalled"
+	ReasonBehind          Reason = "behind"
+	ReasonPeerLink        Reason = "peer_link"
+	ReasonUDPLost         Reason = "udp_lost"
+	ReasonChainMismatch   Reason = "chain_mismatch"
+	ReasonClusterMismatch Reason = "cluster_mismatch"
+	ReasonCodeMissing     Reason = "code_missing"
+	ReasonMigration       Reason = "migration"
+	ReasonUpgrade         Reason = "upgrade"
+	ReasonProcessorKey    Reason = "processor_key"
+	ReasonDiskFull        Reason = "disk_full"
+	ReasonDiskLow         Reason = "disk_low"
+	ReasonDiskFailing     Reason = "disk_failing"
+	ReasonCorrupt         Reason = "corrupt"
+	ReasonSlow            Reason = "slow"
+	ReasonClock           Reason = "clock"
+	ReasonApplication     Reason = "application"
+	ReasonNondeterminism  Reason = "nondeterminism"
+	ReasonBinaryMismatch  Reason = "binary_mismatch"
+	ReasonHandler         Reason = "handler"
+	ReasonCrashed         Reason = "crashed"
+	ReasonKilled          Reason = "killed"
+	ReasonQuery           Reason = "query"
+	ReasonScheduled       Reason = "scheduled"
+	ReasonReplica         Reason = "replica"
+	ReasonIndex           Reason = "index"
+	ReasonIndexBehind     Reason = "index_behind"
+	ReasonWebhook         Reason = "webhook"
+	ReasonBridge          Reason = "bridge"
+	ReasonBackup          Reason = "backup"
+	ReasonCertificate     Reason = "certificate"
+	ReasonHistoryMissing  Reason = "history_missing"
 )
 
 // Problem describes a fault on one node, or a condition that the node is waiting for.
@@ -104,17 +104,17 @@ type Topic string
 
 // Inspection topics. The comments give the type of each member's response.
 const (
-	TopicCluster  Topic = "cluster"  // a [Cluster]; only members that have just responded count as alive
-	TopicHistory  Topic = "history"  // a list of [HistoryEntry]
-	TopicCheckup  Topic = "checkup"  // a [Checkup]
-	TopicSettings Topic = "settings" // [Settings]
+	TopicCluster     Topic = "cluster"     // a [Cluster]; only members that have just responded count as alive
+	TopicHistory     Topic = "history"     // a list of [HistoryEntry]
+	TopicDiagnostics Topic = "diagnostics" // a [Diagnostics]
+	TopicSettings    Topic = "settings"    // [Settings]
 )
 
 // Inspection contains one member's response for a [Topic], or the error that prevented a response.
 type Inspection struct {
 	ID     string          `json:"id"`
 	Addr   string          `json:"addr"` // peer address, as host:port
-	Answer json.RawMessage `json:"answer,omitempty"`
+	Result json.RawMessage `json:"result,omitempty"`
 	Error  string          `json:"error,omitempty"`
 }
 
@@ -122,7 +122,7 @@ type Inspection struct {
 type HistoryEntry struct {
 	// Time is when the event occurred, in Unix milliseconds, according to the node that recorded it.
 	Time int64 `json:"time"`
-	// Kind is leader, transfer, step_down, member, silent, returned, start, stop, death, version, key, pause or
+	// Kind is leader, transfer, step_down, member, silent, returned, start, stop, crash, version, key, pause or
 	// recovery.
 	Kind string `json:"kind"`
 	// Member is the node that the event is about, if any.
@@ -138,13 +138,13 @@ type HistoryEntry struct {
 	SeenBy []string `json:"seen_by"`
 }
 
-// Checkup contains one node's diagnostic measurements of its disk, clock and network.
-type Checkup struct {
-	// FsyncMicros and WorstFsyncMicros are the median and the maximum latency of a small write followed by an fsync.
+// Diagnostics contains one node's diagnostic measurements of its disk, clock and network.
+type Diagnostics struct {
+	// FsyncMicros and MaxFsyncMicros are the median and the maximum latency of a small write followed by an fsync.
 	// FsyncError is set if a write failed.
-	FsyncMicros      int64  `json:"fsync_us"`
-	WorstFsyncMicros int64  `json:"worst_fsync_us"`
-	FsyncError       string `json:"fsync_error,omitempty"`
+	FsyncMicros    int64  `json:"fsync_us"`
+	MaxFsyncMicros int64  `json:"max_fsync_us"`
+	FsyncError     string `json:"fsync_error,omitempty"`
 	// ClockOffsetMs is how far the node's clock is ahead of the cluster's time. It is omitted while the cluster's time
 	// is unknown.
 	ClockOffsetMs *int64 `json:"clock_offset_ms,omitempty"`
@@ -155,18 +155,18 @@ type Checkup struct {
 	BackupKey string `json:"backup_key,omitempty"`
 }
 
-// Path describes the network connectivity from the node that ran a [Checkup] to another node.
+// Path describes the network connectivity from the node that ran a [Diagnostics] to another node.
 type Path struct {
 	To   string `json:"to"`
 	Addr string `json:"addr"` // the other node's gossip address, as host:port
-	// GossipError is set if a TCP connection to the gossip port failed. In that case RTTMicros is 0 and Large is
-	// false.
+	// GossipError is set if a TCP connection to the gossip port failed. In that case RTTMicros is 0 and LargePacketsOK
+	// is false.
 	GossipError string `json:"gossip_error,omitempty"`
 	RTTMicros   int64  `json:"rtt_us"`
-	// Large is true if full-size packets got through in both directions.
-	Large bool `json:"large"`
-	// DatagramsBack is true if UDP datagrams from the other node arrived.
-	DatagramsBack bool `json:"datagrams_back"`
+	// LargePacketsOK is true if full-size packets got through in both directions.
+	LargePacketsOK bool `json:"large_packets_ok"`
+	// InboundUDP is true if UDP datagrams from the other node arrived.
+	InboundUDP bool `json:"inbound_udp"`
 	// PeerError is set if a request to the peer port failed.
 	PeerError string `json:"peer_error,omitempty"`
 }
@@ -191,8 +191,9 @@ const MaxPause = 24 * time.Hour
 
 // PauseRequest is the body of POST /pause on the admin socket, which pauses automatic membership changes.
 type PauseRequest struct {
-	// ForMs is how long to pause, in milliseconds from now. It must not exceed [MaxPause]. 0 ends the current pause.
-	ForMs int64 `json:"for_ms"`
+	// DurationMs is how long to pause, in milliseconds from now. It must not exceed [MaxPause]. 0 ends the current
+	// pause.
+	DurationMs int64 `json:"duration_ms"`
 }
 
 // Paused is the response to POST /pause.

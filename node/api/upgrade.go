@@ -66,8 +66,8 @@ type Confirmed struct {
 
 // NotReady identifies a member that is not ready for the proposed version, and gives the reason.
 type NotReady struct {
-	ID  string `json:"id"`
-	Why string `json:"why"`
+	ID     string `json:"id"`
+	Reason string `json:"reason"`
 }
 
 // The operations of an [UpgradeRequest].
@@ -124,16 +124,16 @@ type Rehearsal struct {
 	// them.
 	RejectedCount int                  `json:"rejected_count"`
 	Rejected      []RehearsalRejection `json:"rejected"`
-	// Different is the number of state entries that differ between the two versions, including those that a conversion
-	// changes. Prefixes breaks this number down by map or category. Differences lists a few of the entries that differ
-	// for another reason than their conversion.
-	Different   int                   `json:"different"`
-	Prefixes    map[string]int        `json:"prefixes"`
-	Differences []RehearsalDifference `json:"differences"`
+	// DifferenceCount is the number of state entries that differ between the two versions, including those that a
+	// conversion changes. Prefixes breaks this number down by map or category. Differences lists a few of the entries
+	// that differ for another reason than their conversion.
+	DifferenceCount int                   `json:"difference_count"`
+	Prefixes        map[string]int        `json:"prefixes"`
+	Differences     []RehearsalDifference `json:"differences"`
 	// Conversions describes what each MovedMap does to the entries of the latest state.
 	Conversions []Conversion `json:"conversions,omitempty"`
-	// PresentMicros and NewMicros are the execution times of the current version and the rehearsed version.
-	PresentMicros int64 `json:"present_us"`
+	// CurrentMicros and NewMicros are the execution times of the current version and the rehearsed version.
+	CurrentMicros int64 `json:"current_us"`
 	NewMicros     int64 `json:"new_us"`
 	// Deterministic is true if a second run produced the same state.
 	Deterministic bool `json:"deterministic"`
@@ -187,8 +187,8 @@ type RehearsalDifference struct {
 type FieldDifference struct {
 	// Path locates the field, as in "balances.native" or "bids[2].price". It is empty for the whole value.
 	Path string `json:"path"`
-	// Present and New are the values as JSON, or empty if absent. Long values are cut around their first difference.
-	Present string `json:"present"`
+	// Current and New are the values as JSON, or empty if absent. Long values are cut around their first difference.
+	Current string `json:"current"`
 	New     string `json:"new"`
 }
 

@@ -47,7 +47,7 @@ func mapChanged(reason string) bool { return strings.Contains(reason, chain.ErrM
 // nil.
 func checkPostponed(events *block.Events) error {
 	for i := 0; events != nil && i < len(events.List); i++ {
-		if e := events.List[i]; e.Type == chain.EventDuePostponed && mapChanged(string(e.Fields)) {
+		if e := events.List[i]; e.Type == chain.EventTimerPostponed && mapChanged(string(e.Fields)) {
 			return fmt.Errorf("a scheduled message in block %d: %s", events.Height, e.Fields)
 		}
 	}

@@ -65,7 +65,7 @@ func newWarehouse() bank {
 // limitLeft returns how many bytes the chain can still grow right now before it reaches its growth limit.
 func (c *Cluster) limitLeft() float64 {
 	c.t.Helper()
-	return c.gauge("baton_chain_limit_left_bytes")
+	return c.gauge("baton_growth_limit_remaining_bytes")
 }
 
 // gauge returns the value of one of the first node's metrics.
@@ -117,8 +117,8 @@ func (c *Cluster) submitAll(txs []*block.Tx) {
 func growthOptions(burst int, virtual bool) Options {
 	funds := map[string]uint64{"native": 1 << 50}
 	return Options{Virtual: virtual, Balances: Balances{"ann": funds, "bob": funds}, Node: func(cfg *node.Config) {
-		cfg.Limits.ChainBytes = 1
-		cfg.Limits.ChainBurst = burst
+		cfg.Limits.GrowthRate = 1
+		cfg.Limits.GrowthBurst = burst
 	}}
 }
 
@@ -164,7 +164,7 @@ func TestWritesCountTowardsTheGrowthLimit(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second) // the client retries after a 429
 			_, err := c.Sender("ann").Send(ctx, heavy)
 			cancel()
-			if strings.Contains(fmt.Sprint(err), "limits.chain_bytes") {
+			if strings.Contains(fmt.Sprint(err), "limits.growth_rate") {
 				break
 			}
 			if err != nil {
@@ -236,7 +236,7 @@ func padded(n uint64, size int) any {
 }
 
 // BenchmarkDiskGrowth measures how much disk space a chain uses permanently, per transaction and per byte that counts
-// toward limits.chain_bytes. It reports the slope between two chain lengths, which excludes the logs and other data of
+// toward limits.growth_rate. It reports the slope between two chain lengths, which excludes the logs and other data of
 // bounded size. The results are quoted in node/docs/SAFETY.md and PERFORMANCE.md. Run it with -benchtime 1x.
 func BenchmarkDiskGrowth(b *testing.B) {
 	for _, load := range []diskLoad{
@@ -260,7 +260,7 @@ func BenchmarkDiskGrowth(b *testing.B) {
 			limit := o.Node
 			o.Node = func(cfg *node.Config) {
 				limit(cfg)
-				cfg.Limits.BlockWork = nodesettings.Duration(250 * time.Millisecond) // full blocks on a busy machine
+				cfg.Limits.BlockBuildTime = nodesettings.Duration(250 * time.Millisecond) // full blocks on a busy machine
 				cfg.State.CheckpointBlocks = growthCheckpointBlocks
 			}
 			c := NewCluster(b, 1, newWarehouse(), o)

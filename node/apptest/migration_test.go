@@ -126,7 +126,7 @@ func TestRehearsalReportsOnlyRealDifferences(t *testing.T) {
 			for name, want := range map[string]int{"same": 0, "other": 1} {
 				request := api.RehearsalRequest{Version: name, Blocks: 100, Force: true}
 				r, err := c.nodes[0].RehearseUpgrade(t.Context(), request)
-				if err != nil || r.Transactions != blocks+1 || r.Different != want {
+				if err != nil || r.Transactions != blocks+1 || r.DifferenceCount != want {
 					t.Errorf("version %s: got %+v, %v, want %d differences", name, r, err, want)
 				}
 			}

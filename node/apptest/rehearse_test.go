@@ -62,8 +62,8 @@ func TestRehearse(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 		// The new version counts each payment twice, and its migration records that there were no earlier payments.
-		if r.Different != 2 || r.Prefixes["tally"] != 2 ||
-			!hasDifference(r, "tally", `"n"`, api.FieldDifference{Present: `"3"`, New: `"6"`}) {
+		if r.DifferenceCount != 2 || r.Prefixes["tally"] != 2 ||
+			!hasDifference(r, "tally", `"n"`, api.FieldDifference{Current: `"3"`, New: `"6"`}) {
 			t.Errorf("differences %+v", r.Differences)
 		}
 		r = rehearse("small")

@@ -73,12 +73,12 @@ func TestRehearsalComparesMaps(t *testing.T) {
 				return cards.Delete(ctx, rare)
 			})))
 		c.Send("ann", earn{1}, earn{entries - 1}) // the rehearsal's only migration step moves the first card
-		if r := c.rehearse("index", 100); r.Different != 0 || len(r.Warnings) > 0 || len(r.Conversions[0].Examples) == 0 {
+		if r := c.rehearse("index", 100); r.DifferenceCount != 0 || len(r.Warnings) > 0 || len(r.Conversions[0].Examples) == 0 {
 			t.Errorf("index: %+v", r)
 		}
 		for version, name := range map[string]string{"bug": "cards", "bug-and-index": "cards-2"} {
 			r := c.rehearse(version, 100)
-			if r.Different != 2 || !hasDifference(r, name, "1", api.FieldDifference{Path: "points", Present: "110", New: "100"}) {
+			if r.DifferenceCount != 2 || !hasDifference(r, name, "1", api.FieldDifference{Path: "points", Current: "110", New: "100"}) {
 				t.Errorf("%s: %+v", version, r)
 			}
 		}
@@ -86,14 +86,14 @@ func TestRehearsalComparesMaps(t *testing.T) {
 			for _, blocks := range []block.Height{0, 100} {
 				r := c.rehearse(version, blocks)
 				shown := slices.ContainsFunc(r.Conversions[0].Examples, func(e api.ConversionExample) bool {
-					return slices.Contains(e.Fields, api.FieldDifference{Path: "points", Present: "100", New: "0"})
+					return slices.Contains(e.Fields, api.FieldDifference{Path: "points", Current: "100", New: "0"})
 				})
-				if r.Different != want || r.Conversions[0].Changed != want || !shown {
+				if r.DifferenceCount != want || r.Conversions[0].Changed != want || !shown {
 					t.Errorf("%s, %d blocks: %+v", version, blocks, r)
 				}
 			}
 		}
-		if r := c.rehearse("drops", 100); r.Different != 1 || r.Differences[0].Key != fmt.Sprint(rare) {
+		if r := c.rehearse("drops", 100); r.DifferenceCount != 1 || r.Differences[0].Key != fmt.Sprint(rare) {
 			t.Errorf("drops: %+v", r)
 		}
 	})
@@ -116,8 +116,8 @@ func TestRehearsalOfARepair(t *testing.T) {
 		c.Send("ann", bonus{})
 		for replayed := range 2 {
 			r := c.rehearse("2", 100)
-			balance := api.FieldDifference{Path: "balances.native", Present: `"6000"`, New: `"1050"`}
-			supply := api.FieldDifference{Path: "supply", Present: `"7000"`, New: `"2050"`}
+			balance := api.FieldDifference{Path: "balances.native", Current: `"6000"`, New: `"1050"`}
+			supply := api.FieldDifference{Path: "supply", Current: `"7000"`, New: `"2050"`}
 			if r.Transactions != replayed || !strings.Contains(r.Skipped, "insufficient funds") ||
 				!hasDifference(r, "accounts", Account("ann").String(), balance) || !hasDifference(r, "assets", "native", supply) {
 				t.Errorf("%+v", r)
@@ -173,14 +173,14 @@ func TestAddIndexUnderLiveTraffic(t *testing.T) {
 				}
 			}
 		}
-		if r := c.rehearse("2", 1000); len(r.Warnings)+r.RejectedCount+r.Different > 0 || len(r.Migration.Unavailable) != 1 {
+		if r := c.rehearse("2", 1000); len(r.Warnings)+r.RejectedCount+r.DifferenceCount > 0 || len(r.Migration.Unavailable) != 1 {
 			t.Errorf("version 2: %+v", r)
 		}
 
 		c.Propose("2")
 		c.AwaitVersion("2")
 		c.until("the migration has ended", func() bool { return c.nodes[0].State().Migration() == nil })
-		if r := c.rehearse("3", 1000); len(r.Warnings)+r.RejectedCount+r.Different > 0 {
+		if r := c.rehearse("3", 1000); len(r.Warnings)+r.RejectedCount+r.DifferenceCount > 0 {
 			t.Errorf("version 3: %+v", r)
 		}
 		c.Propose("3")

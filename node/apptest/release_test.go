@@ -158,8 +158,8 @@ func TestClusterRefusesAChangedMap(t *testing.T) {
 			<-time.After(30 * time.Second) // virtual
 			u, err := leader.UpgradeStatus(t.Context())
 			if err != nil || u.ChainVersion != "1" || len(u.Proposal.Missing) != 3 ||
-				!strings.Contains(u.Proposal.Missing[0].Why, want) ||
-				!strings.Contains(u.Proposal.Missing[0].Why, `MovedMap("locks-2"`) {
+				!strings.Contains(u.Proposal.Missing[0].Reason, want) ||
+				!strings.Contains(u.Proposal.Missing[0].Reason, `MovedMap("locks-2"`) {
 				t.Errorf("%s: %+v, %v", u.ChainVersion, u.Proposal, err)
 			}
 		})

@@ -423,7 +423,7 @@ func (r *simRun) apply(ctx context.Context, b *block.Block) {
 	}
 	r.mu.Unlock()
 	for _, e := range events {
-		if e.Type == chain.EventDueFailed || e.Type == chain.EventDuePostponed {
+		if e.Type == chain.EventTimerFailed || e.Type == chain.EventTimerPostponed {
 			r.checkReason(string(e.Fields), fmt.Sprintf("a scheduled message in block %d: %s", b.Header.Height,
 				e.Fields))
 		}

@@ -24,9 +24,9 @@ func (c *Chain) Wait(d time.Duration) []block.Event {
 // WaitUntil advances the chain's clock to t, without actually sleeping. It executes all scheduled messages and
 // migration steps that are due up to and including t, each at its due time, and returns their events.
 //
-// A scheduled message that fails is logged and produces a [chain.EventDueFailed] or [chain.EventDuePostponed] event,
-// but does not normally fail the test. The test does fail if a message fails with [chain.ErrMapChanged], if a message
-// keeps rescheduling itself with no delay, or if a migration step fails.
+// A scheduled message that fails is logged and produces a [chain.EventTimerFailed] or [chain.EventTimerPostponed]
+// event, but does not normally fail the test. The test does fail if a message fails with [chain.ErrMapChanged], if a
+// message keeps rescheduling itself with no delay, or if a migration step fails.
 func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 	c.t.Helper()
 	if t.Before(c.Now()) {

@@ -174,6 +174,6 @@ func dueEventTypes() []EventType {
 		Entries uint64 `json:"entries"`
 	}
 	return []EventType{
-		Emits[dueEvent](EventDueFailed), Emits[dueEvent](EventDuePostponed), Emits[migratedFields](EventMigrated),
+		Emits[dueEvent](EventTimerFailed), Emits[dueEvent](EventTimerPostponed), Emits[migratedFields](EventMigrated),
 	}
 }

@@ -15,15 +15,15 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// Event types for scheduled messages and migrations. EventDueFailed and EventDuePostponed have the fields timer, due
-// (Unix milliseconds), reason and message. The message field is omitted for a migration step.
+// Event types for scheduled messages and migrations. EventTimerFailed and EventTimerPostponed have the fields timer,
+// due (Unix milliseconds), reason and message. The message field is omitted for a migration step.
 const (
-	// EventDueFailed is emitted when the handler of a scheduled message returns an error created by [Reject]. The
+	// EventTimerFailed is emitted when the handler of a scheduled message returns an error created by [Reject]. The
 	// message has no effect and is not retried.
-	EventDueFailed = "due.failed"
-	// EventDuePostponed is emitted when a scheduled message fails in any other way, or when the leader cannot execute
+	EventTimerFailed = "timer.failed"
+	// EventTimerPostponed is emitted when a scheduled message fails in any other way, or when the leader cannot execute
 	// it. The message has no effect, and is retried at the time in the "until" field, or immediately after an upgrade.
-	EventDuePostponed = "due.postponed"
+	EventTimerPostponed = "timer.postponed"
 	// EventMigrated is emitted when the migration of a [MovedMap] completes. Its fields are name and entries.
 	EventMigrated = "migration.done"
 )
@@ -45,8 +45,9 @@ const (
 	longestPostponement = 1024 * time.Minute
 )
 
-// Timekeeper returns the account that sends [RunDue] transactions, which execute scheduled messages. Using a dedicated
-// account means that scheduled messages never consume a nonce for which an operator may have signed a transaction.
+// Timekeeper returns the account that sends [RunTimer] transactions, which execute scheduled messages. Using a
+// dedicated account means that scheduled messages never consume a nonce for which an operator may have signed a
+// transaction.
 //
 // The account's private key is public. That is safe because the state alone determines whether such a transaction is
 // valid, the account can send nothing else, and no node accepts these transactions from clients (PROTOCOL W4).
@@ -57,7 +58,7 @@ func timekeeperKey() ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(seed[:])
 }
 
-// dueMessage is the content of a [RunDue] message. If the scheduled message fails, the leader records the reason here
+// dueMessage is the content of a [RunTimer] message. If the scheduled message fails, the leader records the reason here
 // and all nodes use that string. Nodes therefore need not produce identical error messages, which can vary between
 // releases of Go or of a library.
 type dueMessage struct {
@@ -70,7 +71,7 @@ type dueMessage struct {
 }
 
 func decodeDue(f *Fields) (*dueMessage, error) {
-	m := &dueMessage{Type: RunDue, Timer: Timer(f.Uint64("timer"))}
+	m := &dueMessage{Type: RunTimer, Timer: Timer(f.Uint64("timer"))}
 	if f.Has("failed") {
 		m.Failed = f.String("failed")
 	} else if f.Has("postponed") {
@@ -118,12 +119,12 @@ func (ex *execution) nextDue() (*scheduledMessage, error) {
 	return ex.overlay.scheduled(first.timer)
 }
 
-// checkDue enforces the rules for scheduled messages: only the timekeeper sends RunDue, and due messages run before
+// checkDue enforces the rules for scheduled messages: only the timekeeper sends RunTimer, and due messages run before
 // client transactions. Its results have the same meaning as those of check.
 func (ex *execution) checkDue(tx *Tx) (TxOutcome, *TxError, error) {
 	if tx.runsDue() != (tx.sender == ex.timekeeper) {
 		return OutcomeRejected, rejectf(codeLeaderOnly,
-			"only the timekeeper account can send %s, and it can send nothing else", RunDue), nil
+			"only the timekeeper account can send %s, and it can send nothing else", RunTimer), nil
 	}
 	if tx.LeaderOnly() {
 		return OutcomeIncluded, nil, nil
@@ -213,7 +214,7 @@ func (ex *execution) recordFailure(ctx *Context, w *scheduledMessage, reason str
 	if !isFinal(returned) || w.migrates() {
 		return ex.postpone(ctx, w, reason)
 	}
-	ctx.emitOwn(EventDueFailed, w.event(reason))
+	ctx.emitOwn(EventTimerFailed, w.event(reason))
 	return ex.overlay.removeScheduled(w)
 }
 
@@ -236,7 +237,7 @@ func (ex *execution) postpone(ctx *Context, w *scheduledMessage, reason string) 
 	}
 	event := w.event(reason)
 	event.Until = later.queuedMs
-	ctx.emitOwn(EventDuePostponed, event)
+	ctx.emitOwn(EventTimerPostponed, event)
 	return errors.Join(ex.overlay.removeScheduled(w), ex.overlay.putScheduled(&later, reason))
 }
 
@@ -273,14 +274,14 @@ func (ex *execution) attempt(do func() (*TxError, error)) (fault *TxError, err e
 }
 
 func (ex *execution) duePayload(nonce uint64, m dueMessage) []byte {
-	m.Type = RunDue
+	m.Type = RunTimer
 	text, err := codec.CompactJSON(m)
-	invariant(err == nil, "encode %s: %v", RunDue, err)
+	invariant(err == nil, "encode %s: %v", RunTimer, err)
 	return fmt.Appendf(nil, `{"chain_id":%q,"public_key":"%s","nonce":%d,"messages":[%s]}`,
 		ex.parent.params.chainID, ex.timekeeper, nonce, text)
 }
 
-// addDue adds a RunDue transaction for each scheduled message that is due in this block.
+// addDue adds a RunTimer transaction for each scheduled message that is due in this block.
 func (b *blockBuilder) addDue() error {
 	for !b.closed {
 		w, err := b.execution.nextDue()
@@ -294,7 +295,7 @@ func (b *blockBuilder) addDue() error {
 	return nil
 }
 
-// addScheduled adds a RunDue transaction for w. It first tries to execute the message. If that fails, it tries a
+// addScheduled adds a RunTimer transaction for w. It first tries to execute the message. If that fails, it tries a
 // transaction that records the failure, and as a last resort a transaction that postpones the message.
 func (b *blockBuilder) addScheduled(w *scheduledMessage) error {
 	typ := w.messageType()
@@ -317,15 +318,15 @@ func (b *blockBuilder) addScheduled(w *scheduledMessage) error {
 }
 
 func noRoomFault() *TxError {
-	return txErrorf(Rejected, "the writes of the due scheduled messages would exceed limits.chain_bytes")
+	return txErrorf(Rejected, "the writes of the due scheduled messages would exceed limits.growth_rate")
 }
 
 func shortReason(text string) string {
 	return cmp.Or(strings.ToValidUTF8(text[:min(len(text), maxReasonBytes)], ""), "error with an empty message")
 }
 
-// tryDue executes a RunDue transaction for a scheduled message of type typ, and adds it to the block unless it results
-// in a fault. refused is true if the fault comes from the leader's own policy, which other nodes cannot verify.
+// tryDue executes a RunTimer transaction for a scheduled message of type typ, and adds it to the block unless it
+// results in a fault. refused is true if the fault comes from the leader's own policy, which other nodes cannot verify.
 func (b *blockBuilder) tryDue(typ string, m dueMessage) (fault *TxError, refused bool, err error) {
 	ex := b.execution
 	cell, err := ex.overlay.account(ex.timekeeper)
@@ -333,7 +334,7 @@ func (b *blockBuilder) tryDue(typ string, m dueMessage) (fault *TxError, refused
 		return nil, false, err
 	}
 	tx, fault := b.executor.decode(block.SignTx(b.executor.timekeeper, ex.duePayload(cell.account.nonce, m)))
-	invariant(fault == nil, "decode %s: %v", RunDue, fault)
+	invariant(fault == nil, "decode %s: %v", RunTimer, fault)
 	if b.spec.Refuse != nil && m.Postponed == "" {
 		if reason := b.spec.Refuse(tx.hash); reason != "" {
 			b.closeIfWatched()

@@ -343,9 +343,9 @@ func TestFailureOfScheduledIsAnEvent(t *testing.T) {
 		events := l.events()
 		l.after(0) // "bad loop" uses up the first block's access budget
 		l.wantNotes("a b")
-		ends, want := text == "bad rejection", EventDuePostponed
+		ends, want := text == "bad rejection", EventTimerPostponed
 		if ends {
-			want = EventDueFailed
+			want = EventTimerFailed
 		}
 		if p, err := l.state.Postponed(); err != nil || ends != (p == Postponed{}) ||
 			!ends && (p.Count != 1 || p.Type != "note" || !strings.Contains(p.Reason, reason)) {
@@ -374,7 +374,7 @@ func TestRefusedWorkIsPostponed(t *testing.T) {
 	for i := range 13 {
 		l.after(wait)
 		wait = time.Minute << min(i, 10)
-		if due, _ := l.state.NextDue(); due != l.nowMs+wait.Milliseconds() || l.events()[0].Type != EventDuePostponed {
+		if due, _ := l.state.NextDue(); due != l.nowMs+wait.Milliseconds() || l.events()[0].Type != EventTimerPostponed {
 			t.Fatalf("postponement %d by %d ms, events %s", i, due-l.nowMs, l.events())
 		}
 	}
@@ -426,7 +426,7 @@ func TestNewVersionTriesPostponedWorkAtOnce(t *testing.T) {
 func wrongBlocks(l *timedChain) map[string]func() bool {
 	l.send(plan{In: 1000, Text: "a"}, plan{In: 1000, Text: "b"})
 	due := func(d time.Duration, message string) func() bool {
-		return func() bool { return l.accepts(d, l.dueTx(`{"type":"run_due",`+message+`}`)) }
+		return func() bool { return l.accepts(d, l.dueTx(`{"type":"run_timer",`+message+`}`)) }
 	}
 	return map[string]func() bool{
 		"client first":  func() bool { return l.accepts(time.Second, l.tx(stop{1}).raw) },
@@ -434,7 +434,7 @@ func wrongBlocks(l *timedChain) map[string]func() bool {
 		"second first":  due(time.Second, `"timer":2`),
 		"false failure": due(time.Second, `"timer":1,"failed":"no"`),
 		"other account": func() bool {
-			return l.accepts(time.Second, newWallet(7).messages(0, 0, `{"type":"run_due","timer":1}`))
+			return l.accepts(time.Second, newWallet(7).messages(0, 0, `{"type":"run_timer","timer":1}`))
 		},
 		"other message": func() bool { return l.accepts(0, l.dueTx(`{"type":"stop","timer":1}`)) },
 	}
@@ -447,7 +447,7 @@ func TestFollowersVerifyScheduled(t *testing.T) {
 			t.Errorf("%s: accepted", name)
 		}
 	}
-	if !l.accepts(time.Second, l.dueTx(`{"type":"run_due","timer":1}`)) {
+	if !l.accepts(time.Second, l.dueTx(`{"type":"run_timer","timer":1}`)) {
 		t.Error("the right block is refused")
 	}
 }
@@ -461,7 +461,7 @@ func TestClientsCannotSendScheduled(t *testing.T) {
 		t.Errorf("described are %+v", types)
 	}
 	l.send(plan{In: 1, Text: "a"})
-	forged := mustParse(t, l.leader, l.dueTx(`{"type":"run_due","timer":1,"postponed":"by a stranger"}`))[0]
+	forged := mustParse(t, l.leader, l.dueTx(`{"type":"run_timer","timer":1,"postponed":"by a stranger"}`))[0]
 	if b, _ := l.after(time.Second, forged); b != nil || !forged.LeaderOnly() {
 		t.Error("a stranger postpones work")
 	}
@@ -493,7 +493,7 @@ func TestAtRefuses(t *testing.T) {
 func TestBadDeclarationsOfWork(t *testing.T) {
 	for i, handlers := range []Handlers{
 		{OnTime("plan", executeNote)},
-		{OnTime(RunDue, executeNote)},
+		{OnTime(RunTimer, executeNote)},
 		{Uses(NewCounter("a")), Uses(NewMap[int, int]("a"))},
 	} {
 		if _, err := New(testGenesis(nil), newSchedulerApp(LedgerVersion, handlers...)); !errors.Is(err, ErrBadApp) {

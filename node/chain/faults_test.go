@@ -144,7 +144,7 @@ func TestMutationScheduled(t *testing.T) {
 	}
 
 	l.leader.Break(FaultStrangerPostpones)
-	forged := mustParse(t, l.leader, l.dueTx(`{"type":"run_due","timer":1,"postponed":"by a stranger"}`))
+	forged := mustParse(t, l.leader, l.dueTx(`{"type":"run_timer","timer":1,"postponed":"by a stranger"}`))
 	if b, _, _ := mustBuild(t, l.leader, l.state, forged...); b == nil {
 		t.Errorf("%s: refused without the rule", FaultStrangerPostpones)
 	}

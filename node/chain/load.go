@@ -46,7 +46,7 @@ const (
 // Answer is an oracle request together with its response.
 type Answer struct {
 	Request string `json:"request"`
-	Data    []byte `json:"answer"`
+	Data    []byte `json:"response"`
 	// Failed is set if the fetch failed. A failed Answer is never stored in a block.
 	Failed bool `json:"-"`
 }
@@ -144,25 +144,25 @@ func recordedAnswers(b *block.Block, i int) []Answer {
 	if i+1 >= len(b.Txs) {
 		return nil
 	}
-	if m, ok := ownType(LoadAnswers).firstMessage(b.Txs[i+1]).(*answersMessage); ok {
+	if m, ok := ownType(OracleResponses).firstMessage(b.Txs[i+1]).(*answersMessage); ok {
 		return m.Answers
 	}
 	return nil
 }
 
-// answersMessage is the content of [LoadAnswers].
+// answersMessage is the content of [OracleResponses].
 type answersMessage struct {
 	Type    string     `json:"type"`
 	Tx      block.Hash `json:"tx"`
-	Answers []Answer   `json:"answers"`
+	Answers []Answer   `json:"responses"`
 }
 
 func decodeAnswers(f *Fields) (*answersMessage, error) {
-	m := &answersMessage{Type: LoadAnswers}
+	m := &answersMessage{Type: OracleResponses}
 	f.Text("tx", &m.Tx)
-	for _, o := range f.Objects("answers") {
+	for _, o := range f.Objects("responses") {
 		request := o.String("request")
-		data, err := base64.StdEncoding.AppendDecode([]byte{}, []byte(o.String("answer")))
+		data, err := base64.StdEncoding.AppendDecode([]byte{}, []byte(o.String("response")))
 		if err = errors.Join(o.Err(), err); err != nil {
 			return nil, err
 		}
@@ -177,7 +177,7 @@ func decodeAnswers(f *Fields) (*answersMessage, error) {
 	return m, f.Err()
 }
 
-// answers returns the transaction's [LoadAnswers] message, or nil if it is a different kind of transaction.
+// answers returns the transaction's [OracleResponses] message, or nil if it is a different kind of transaction.
 func (t *Tx) answers() *answersMessage {
 	m, _ := t.messages[0].own.(*answersMessage)
 	return m
@@ -199,7 +199,7 @@ func (m *answersMessage) execute(r *execution, ctx *Context) error {
 	return nil
 }
 
-// executeAnswers executes a [LoadAnswers] transaction. It does not modify the state, and in particular does not
+// executeAnswers executes a [OracleResponses] transaction. It does not modify the state, and in particular does not
 // consume the processor account's nonce, which operators need for their own transactions.
 func (ex *execution) executeAnswers(tx *Tx) (*TxError, error) {
 	fault := asFault(tx.answers().execute(ex, &Context{tx: tx}))
@@ -225,13 +225,13 @@ func (b *blockBuilder) needsAnswer() TxResult {
 	return TxResult{Outcome: OutcomeRejected, Err: fault}
 }
 
-// appendWithAnswers adds an executed transaction to the block, followed by the LoadAnswers transaction that holds its
-// oracle responses. If the pair does not fit, it rolls the transaction back.
+// appendWithAnswers adds an executed transaction to the block, followed by the OracleResponses transaction that holds
+// its oracle responses. If the pair does not fit, it rolls the transaction back.
 func (b *blockBuilder) appendWithAnswers(tx *Tx) (TxResult, error) {
 	ex := b.execution
 	payload, err := codec.CompactJSON(map[string]any{
 		"chain_id": ex.parent.params.chainID, "genesis": ex.genesis, "public_key": block.KeyOf(b.spec.Key), "nonce": 0,
-		"messages": []answersMessage{{LoadAnswers, tx.hash, ex.loads.used}},
+		"messages": []answersMessage{{OracleResponses, tx.hash, ex.loads.used}},
 	})
 	if err != nil {
 		return TxResult{}, fmt.Errorf("encode answers: %w", err)

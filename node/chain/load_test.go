@@ -191,7 +191,7 @@ func forgedLoads(t *testing.T, ws []wallet) map[string]*block.Block {
 		"no answers":     block.New(good.Header, []*block.Tx{tx}),
 		"answers first":  block.New(good.Header, []*block.Tx{answers, tx}),
 		"answers twice":  block.New(good.Header, []*block.Tx{tx, answers, answers}),
-		"unused answer":  changed(processor, `"answers":[`, `"answers":[{"request":"b","answer":""},`),
+		"unused answer":  changed(processor, `"responses":[`, `"responses":[{"request":"b","response":""},`),
 		"another tx":     changed(processor, tx.Hash().String(), bad.Txs[0].Hash().String()),
 		"stranger":       changed(ws[0], processor.pub.String(), ws[0].pub.String()),
 		"in its name":    changed(ws[0], `"public_key"`, fmt.Sprintf(`"public_key":"%s","account"`, ws[0].pub)),

@@ -171,7 +171,7 @@ func TestErrMapChangedCannotBeIgnored(t *testing.T) {
 		t.Fatal(fault)
 	}
 	_, results := l.after(time.Second, l.tx(stop{}))
-	if !strings.Contains(fmt.Sprint(results[0].Err), ErrMapChanged.Error()) || l.events()[0].Type != EventDuePostponed {
+	if !strings.Contains(fmt.Sprint(results[0].Err), ErrMapChanged.Error()) || l.events()[0].Type != EventTimerPostponed {
 		t.Errorf("%+v, events %s", results[0], l.events())
 	}
 }

@@ -152,7 +152,7 @@ func TestMigrationThatFailsIsCorrected(t *testing.T) {
 	l := stuckMigration(t)
 	p := l.state.Migration()
 	if events := l.events(); p.Entries == 0 || p.Entries > 600 || !strings.Contains(p.Problem, "a surprise") ||
-		len(events) != 1 || events[0].Type != EventDuePostponed ||
+		len(events) != 1 || events[0].Type != EventTimerPostponed ||
 		balance(t, l.state, l.user.pub, "gold") != fmt.Sprint(50+p.Entries) {
 		t.Fatalf("%+v, events %s, gold %s", p, events, balance(t, l.state, l.user.pub, "gold"))
 	}
@@ -253,7 +253,7 @@ func TestWorkThatFailsDuringAMigrationIsPostponed(t *testing.T) {
 	}
 	l.after(time.Millisecond)
 	events := l.events()
-	if len(events) != 2 || events[0].Type != EventDuePostponed || events[1].Type != EventDueFailed {
+	if len(events) != 2 || events[0].Type != EventTimerPostponed || events[1].Type != EventTimerFailed {
 		t.Errorf("events %s", events)
 	}
 	for l.state.Migration() != nil {

@@ -19,14 +19,14 @@ func consumesNonce(first ownMessage) bool {
 	return !answers
 }
 
-// ConsumedNonce returns the nonce that tx consumes when it is included in a block. It returns false for a [LoadAnswers]
-// transaction, which consumes none, and for an unreadable payload. It neither checks signatures nor decodes application
-// messages, so it works for transactions of any application version.
+// ConsumedNonce returns the nonce that tx consumes when it is included in a block. It returns false for a
+// [OracleResponses] transaction, which consumes none, and for an unreadable payload. It neither checks signatures nor
+// decodes application messages, so it works for transactions of any application version.
 func ConsumedNonce(tx *block.Tx) (AccountNonce, bool) {
 	env, fault := readEnvelope(tx.Payload)
 	if fault != nil {
 		return AccountNonce{}, false
 	}
-	first, _ := (&appCode{own: []ownType{LoadAnswers}}).decodeMessage(env.messages[0].value, true)
+	first, _ := (&appCode{own: []ownType{OracleResponses}}).decodeMessage(env.messages[0].value, true)
 	return AccountNonce{env.sender, env.nonce}, consumesNonce(first.own)
 }

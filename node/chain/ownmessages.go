@@ -9,13 +9,13 @@ import (
 
 // Built-in message types that only the leader can send. InitiateUpgrade and ActivateUpgrade are leader-only too.
 const (
-	// RunDue is the type of the message that executes the next scheduled message. It must be alone in its transaction,
-	// which is sent from the [Timekeeper] account. Only [Executor.Build] creates it.
-	RunDue = "run_due"
-	// LoadAnswers is the type of the message that records the oracle responses returned by [Context.Load]. Its
+	// RunTimer is the type of the message that executes the next scheduled message. It must be alone in its
+	// transaction, which is sent from the [Timekeeper] account. Only [Executor.Build] creates it.
+	RunTimer = "run_timer"
+	// OracleResponses is the type of the message that records the oracle responses returned by [Context.Load]. Its
 	// transaction immediately follows the transaction that used them. The leader signs it with the processor key, and
 	// it consumes no nonce.
-	LoadAnswers = "load_answers"
+	OracleResponses = "oracle_responses"
 	// RotateProcessor is the type of the message that replaces the processor key. It must be the first transaction in
 	// its block. Only the leader creates this transaction, and signs it with the new key.
 	RotateProcessor = "rotate_processor"
@@ -50,9 +50,9 @@ func (t ownType) decode(f *Fields) (ownMessage, error) {
 	switch t {
 	case RotateProcessor:
 		return decodeRotateProcessor(f)
-	case LoadAnswers:
+	case OracleResponses:
 		return decodeAnswers(f)
-	case RunDue:
+	case RunTimer:
 		return decodeDue(f)
 	case AddKey, RemoveKey, SetThreshold:
 		return decodeKeyMessage(string(t), f)
@@ -67,7 +67,7 @@ func (t ownType) decode(f *Fields) (ownMessage, error) {
 func ownTypes() []ownType {
 	return []ownType{
 		ProposeUpgrade, CancelUpgrade, ConfirmUpgrade, InitiateUpgrade, ActivateUpgrade,
-		RotateProcessor, LoadAnswers, RunDue, AddKey, RemoveKey, SetThreshold, Noop,
+		RotateProcessor, OracleResponses, RunTimer, AddKey, RemoveKey, SetThreshold, Noop,
 	}
 }
 

@@ -31,8 +31,8 @@ func OnTime[M any](typ string, execute func(ctx *Context, m M) error) Handler {
 //
 // Scheduled messages run in time order, and messages with equal times in the order in which they were scheduled. Each
 // runs in its own transaction, with the usual limits. A message that fails has no effect. If its handler returned an
-// error created by [Reject], it is dropped and [EventDueFailed] is emitted. After any other failure it is postponed
-// and retried (see [EventDuePostponed]).
+// error created by [Reject], it is dropped and [EventTimerFailed] is emitted. After any other failure it is postponed
+// and retried (see [EventTimerPostponed]).
 //
 // A block runs at most 256 scheduled messages, and the rest spill over into the following blocks. Client transactions
 // can then run before overdue messages, so a handler that enforces a deadline must also check [Context.Time].

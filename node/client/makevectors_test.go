@@ -98,7 +98,7 @@ func (v *vectors) addTransactions(t *testing.T) {
 }
 
 func (v *vectors) addAnswers() {
-	v.Answers = []answerVector{
+	v.Responses = []answerVector{
 		{400, "malformed", "final"},
 		{400, "wrong_chain", "final"},
 		{401, "bad_signature", "final"},

@@ -28,11 +28,11 @@ type mapVectors struct {
 }
 
 type mapVector struct {
-	Name   string          `json:"name"`
-	Map    string          `json:"map"`
-	Key    json.RawMessage `json:"key"`
-	Valid  bool            `json:"valid"`
-	Answer api.MapEntry    `json:"answer"`
+	Name     string          `json:"name"`
+	Map      string          `json:"map"`
+	Key      json.RawMessage `json:"key"`
+	Valid    bool            `json:"valid"`
+	Response api.MapEntry    `json:"response"`
 }
 
 func TestMapVectors(t *testing.T) {
@@ -51,18 +51,18 @@ func TestMapVectors(t *testing.T) {
 		for _, v := range all.Entries {
 			e, err := v.request(t, all.Trust)
 			caught := errors.Is(err, api.ErrBadProof) || errors.Is(err, api.ErrBlockSignature)
-			if v.Valid && (err != nil || e.Present != v.Answer.Present) || !v.Valid && (!caught || e.Value != nil) {
+			if v.Valid && (err != nil || e.Present != v.Response.Present) || !v.Valid && (!caught || e.Value != nil) {
 				t.Errorf("%s: got %s, %v", v.Name, e.Value, err)
 			}
 		}
 	}
 }
 
-// request asks a node that responds with v.Answer.
+// request asks a node that responds with v.Response.
 func (v *mapVector) request(t *testing.T, trust schema.Trust) (client.MapEntry, error) {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var response any = v.Answer
+		var response any = v.Response
 		if r.URL.Path == "/v1/keys" {
 			response = api.Keys{Genesis: trust.Genesis}
 		}
@@ -159,7 +159,7 @@ func makeMapVectors(t *testing.T) *mapVectors {
 	add := func(name string, valid bool, answer api.MapEntry, changes ...func(*api.MapEntry)) {
 		one := mapVector{name, answer.Map, answer.Key, valid, cloned(answer)}
 		for _, change := range changes {
-			change(&one.Answer)
+			change(&one.Response)
 		}
 		v.Entries = append(v.Entries, one)
 	}

@@ -27,7 +27,7 @@ const vectorsFile = "testdata/vectors.json"
 type vectors struct {
 	Trust        schema.Trust     `json:"trust"`
 	Transactions []txVector       `json:"transactions"`
-	Answers      []answerVector   `json:"answers"`
+	Responses    []answerVector   `json:"responses"`
 	Accounts     []accountVector  `json:"accounts"`
 	Blocks       []blockVector    `json:"blocks"`
 	Rotations    []rotationVector `json:"rotations"`
@@ -59,22 +59,22 @@ type answerVector struct {
 }
 
 type accountVector struct {
-	Name   string      `json:"name"`
-	Valid  bool        `json:"valid"`
-	Answer api.Account `json:"answer"`
+	Name     string      `json:"name"`
+	Valid    bool        `json:"valid"`
+	Response api.Account `json:"response"`
 }
 
 type blockVector struct {
-	Name   string    `json:"name"`
-	Valid  bool      `json:"valid"`
-	Answer api.Block `json:"answer"`
+	Name     string    `json:"name"`
+	Valid    bool      `json:"valid"`
+	Response api.Block `json:"response"`
 }
 
 type rotationVector struct {
 	Name    string           `json:"name"`
 	Known   []block.Rotation `json:"known"`
 	Offered []block.Rotation `json:"offered"`
-	Newest  string           `json:"newest"` // the key afterwards, "" if the offer is refused
+	Latest  string           `json:"latest"` // the key afterwards, "" if the offer is refused
 }
 
 type eventsVector struct {
@@ -129,25 +129,25 @@ func TestVectors(t *testing.T) {
 			t.Errorf("%s: %+v with the hash %s", v.Name, got, tx.Hash())
 		}
 	}
-	for _, v := range all.Answers {
+	for _, v := range all.Responses {
 		if got := outcomeOf(t, v, all.Transactions[0].Request.Tx()); got != v.Outcome {
 			t.Errorf("%+v: %s", v, got)
 		}
 	}
 	for _, v := range all.Accounts {
-		if err := client.VerifyAccount(&v.Answer, genesis, signers); (err == nil) != v.Valid {
+		if err := client.VerifyAccount(&v.Response, genesis, signers); (err == nil) != v.Valid {
 			t.Errorf("account, %s: %v", v.Name, err)
 		}
 	}
 	for _, v := range all.Blocks {
-		if err := v.Answer.Verify(genesis, signers); (err == nil) != v.Valid {
+		if err := v.Response.Verify(genesis, signers); (err == nil) != v.Valid {
 			t.Errorf("block, %s: %v", v.Name, err)
 		}
 	}
 	for _, v := range all.Rotations {
 		merged, err := sure(signers.Merge(genesis, v.Known)).Merge(genesis, v.Offered)
 		got := merged.Newest().PublicKey.String()
-		if (err != nil) != (v.Newest == "") || err == nil && got != v.Newest {
+		if (err != nil) != (v.Latest == "") || err == nil && got != v.Latest {
 			t.Errorf("rotations, %s: %s, %v", v.Name, got, err)
 		}
 	}

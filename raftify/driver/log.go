@@ -75,7 +75,7 @@ func (g *gossipLog) Write(line []byte) (int, error) {
 	}
 	text = strings.TrimPrefix(text, "memberlist: ")
 	if g.log.Enabled(context.Background(), level) && g.limit.allow(text[:min(len(text), 40)]) {
-		g.log.Log(context.Background(), level, text, "part", "gossip")
+		g.log.Log(context.Background(), level, text, "component", "gossip")
 	}
 	return len(line), nil
 }

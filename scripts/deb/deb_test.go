@@ -134,5 +134,5 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 		read(t, filepath.Join(dir, "usr/share", file))
 	}
 	mustHave(t, output(t, "gzip", "-dc", filepath.Join(dir, "usr/share/man/man5/baton-config.5.gz")),
-		".TH baton-config 5", "limits.free_bytes", "BATON_API_LISTEN")
+		".TH baton-config 5", "limits.min_free_bytes", "BATON_API_LISTEN")
 }

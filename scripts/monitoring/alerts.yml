@@ -23,7 +23,7 @@ groups:
           description: "Prometheus cannot scrape any node. Check the machines, and the network path to them."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonalldown"
       - alert: BatonStalled
-        expr: max by (job) (baton_health{reason="stalled"}) == 1
+        expr: max by (job) (baton_health{reason="commit_stalled"}) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -40,7 +40,7 @@ groups:
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonhalted"
 
       # The chain has lost blocks, or has restarted from genesis.
-      - alert: BatonHeightFell
+      - alert: BatonHeightDecreased
         # A node that is still catching up knows the leader's height, even if the leader cannot be scraped.
         expr: >-
           max by (job) (baton_height) < max by (job) (max_over_time(baton_height[7d]))
@@ -52,7 +52,7 @@ groups:
           description: >-
             Final blocks may have been lost. Stop the clients, then start the nodes that still have their data, or
             follow RECOVERY.md.
-          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonheightfell"
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonheightdecreased"
       - alert: BatonHistoryMissing
         expr: max by (job) (baton_health{reason="history_missing"}) == 1
         for: 5m
@@ -64,7 +64,7 @@ groups:
 
       # A node needs an operator's attention.
       - alert: BatonNodeFault
-        expr: baton_health{reason=~"crashed|frozen|removed|replaced|no_majority|recovering|cut_off|large_packets|stuck|peer_link|other_chain|other_cluster|migration|code_missing|processor_key|disk_full|disk_failing|damaged|index"} == 1
+        expr: baton_health{reason=~"crashed|unresponsive|removed|replaced|no_majority|recovering|isolated|large_packets|sync_stalled|peer_link|chain_mismatch|cluster_mismatch|migration|code_missing|processor_key|disk_full|disk_failing|corrupt|index"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -72,7 +72,7 @@ groups:
           description: "Run `baton status` on that machine for details and the next step."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#{{ $labels.reason }}"
       - alert: BatonNodeProblem
-        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|udp_lost|disk_low|clock|application|backup|certificate|index_behind|webhook|bridge|other_program|query|upgrade|scheduled|replica"} == 1
+        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|udp_lost|disk_low|clock|application|backup|certificate|index_behind|webhook|bridge|binary_mismatch|query|upgrade|scheduled|replica"} == 1
         # A node reports failed fetches ("application") for only 10 minutes, so the wait must be shorter than that.
         for: 5m
         labels: {severity: warning}
@@ -91,8 +91,8 @@ groups:
       - alert: BatonAlarm
         # increase() misses an alarm that is raised between the start of a node and its first scrape.
         expr: >-
-          increase(baton_alarms_total{kind=~"election|replication|old_dir"}[15m]) > 0
-          or baton_alarms_total{kind=~"election|replication|old_dir"} > 0
+          increase(baton_alarms_total{kind=~"election|replication|stale_dir"}[15m]) > 0
+          or baton_alarms_total{kind=~"election|replication|stale_dir"} > 0
           and on (job, instance) time() - baton_start_time_seconds < 15 * 60
         labels: {severity: critical}
         annotations:
@@ -120,7 +120,7 @@ groups:
           summary: "A voter in {{ $labels.job }} is not responding to the leader"
           description: "Run `baton status` to see which voter is affected."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonvotersilent"
-      - alert: BatonNoReserve
+      - alert: BatonNoSpareVoter
         expr: >-
           (max by (job) (baton_failures_tolerated and baton_leading == 1)
           or max by (job) (baton_failures_tolerated and baton_has_leader == 1)) == 0
@@ -130,7 +130,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} cannot tolerate another voter failure"
           description: "Start the unresponsive machines, or replace them with `baton member replace`."
-          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnoreserve"
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnosparevoter"
       - alert: BatonLeaderFlapping
         expr: sum by (job) (increase(baton_unplanned_elections_won_total[10m])) > 6
         labels: {severity: warning}
@@ -138,14 +138,14 @@ groups:
           summary: "The leader of {{ $labels.job }} is changing frequently"
           description: "Run `baton history` to see why, and `baton doctor` for recommended timing settings."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonleaderflapping"
-      - alert: BatonDiskFillsUp
+      - alert: BatonDiskFillingUp
         expr: predict_linear(baton_disk_free_bytes[6h], 86400) < 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} is predicted to fill up within a day"
           description: "Enlarge the disk, or set a shorter retention.period to prune old blocks."
-          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batondiskfillsup"
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batondiskfillingup"
       - alert: BatonRestarts
         expr: changes(baton_start_time_seconds[15m]) > 3
         labels: {severity: warning}
@@ -153,16 +153,16 @@ groups:
           summary: "{{ $labels.instance }} is restarting repeatedly"
           description: "The node has restarted more than 3 times in 15 minutes. Check its log for the cause."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonrestarts"
-      - alert: BatonLogLinesLost
+      - alert: BatonLogLinesDropped
         expr: >-
-          increase(baton_log_lines_lost_total[15m]) > 0
-          or baton_log_lines_lost_total > 0 and time() - baton_start_time_seconds < 15 * 60
+          increase(baton_log_lines_dropped_total[15m]) > 0
+          or baton_log_lines_dropped_total > 0 and time() - baton_start_time_seconds < 15 * 60
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has dropped log lines"
           description: "The process that reads the node's log output is too slow, or has exited."
-          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonloglineslost"
-      - alert: BatonBackupOld
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonloglinesdropped"
+      - alert: BatonBackupStale
         # A chain without blocks has nothing to back up.
         expr: >-
           time() - max by (job) (baton_backup_timestamp_seconds) > 3600
@@ -172,15 +172,15 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has had no successful backup for over an hour"
           description: "Check `journalctl -u baton-backup` on the nodes."
-          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupold"
-      - alert: BatonBackupOld
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupstale"
+      - alert: BatonBackupStale
         expr: max by (job) (baton_backup_configured) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "Backups are not configured for {{ $labels.job }}"
           description: "Follow BACKUP.md to set up backups."
-          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupold"
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupstale"
 
       # Prometheus renames a metric's label to exported_NAME if the target has a label with the same name.
       - alert: BatonLabelConflict

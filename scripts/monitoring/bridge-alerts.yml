@@ -84,7 +84,7 @@ groups:
             If `baton bridge audit` shows no waiting event, this listener has invented it. Otherwise check the other
             listeners.
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgevotewithoutquorum"
-      - alert: BatonBridgeDepositsWait
+      - alert: BatonBridgeDepositsDelayed
         expr: >-
           max by (job, bridge) (baton_bridge_seen) > max by (job, bridge) (baton_bridge_events)
           and max by (job, bridge) (changes(baton_bridge_events[10m])) == 0
@@ -95,8 +95,8 @@ groups:
           description: >-
             Too few listeners are working, or the chain has not yet applied a change that was made to the contract. Run
             `baton bridge status`.
-          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgedepositswait"
-      - alert: BatonBridgeWithdrawalsWait
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgedepositsdelayed"
+      - alert: BatonBridgeWithdrawalsDelayed
         expr: >-
           max by (job, bridge) (baton_bridge_oldest_seconds) > 3600
           unless max by (job, bridge) (baton_bridge_held_seconds) > 0
@@ -106,23 +106,23 @@ groups:
           summary: "A withdrawal of {{ $labels.bridge }} has been open for more than an hour"
           description: >-
             If the status page shows it as open, check the approvers. If it is approved, check the submitters.
-          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalswait"
-      - alert: BatonBridgeWithdrawalsReturn
-        expr: max by (job, bridge, asset) (baton_bridge_returned_in_a_row) >= 3
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalsdelayed"
+      - alert: BatonBridgeWithdrawalsReturned
+        expr: max by (job, bridge, asset) (baton_bridge_consecutive_returns) >= 3
         labels: {severity: warning}
         annotations:
           summary: "Withdrawals of {{ $labels.asset }} are repeatedly being returned unpaid"
           description: >-
             A transfer of this asset may need more gas than pay_gas allows. See "Change keys or settings" in BRIDGE.md.
-          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalsreturn"
-      - alert: BatonBridgeRoleFails
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalsreturned"
+      - alert: BatonBridgeRoleFailing
         expr: increase(baton_bridge_rpc_errors_total[5m]) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is failing repeatedly on bridge {{ $labels.bridge }}"
           description: "Check that node's log. The usual cause is a failing RPC provider."
-          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgerolefails"
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgerolefailing"
       - alert: BatonBridgeGasLow
         expr: baton_submitter_balance_gwei < 1e8
         for: 10m
@@ -136,7 +136,7 @@ groups:
       - alert: BatonBridgeLabelConflict
         expr: >-
           count by (job) (baton_bridge_events{exported_bridge!=""}
-          or baton_bridge_returned_in_a_row{exported_asset!=""} or baton_bridge_listener_ahead{exported_listener!=""})
+          or baton_bridge_consecutive_returns{exported_asset!=""} or baton_bridge_listener_ahead{exported_listener!=""})
         labels: {severity: warning}
         annotations:
           summary: "A target label named bridge, asset or listener interferes with the alerts for {{ $labels.job }}"

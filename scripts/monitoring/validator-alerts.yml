@@ -40,7 +40,7 @@ groups:
           description: "Run `baton-validator status` on that machine for details."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorfault"
       - alert: ValidatorWarning
-        expr: baton_validator_problem{reason=~"performance|machine_down|members|other_key|node_down|unwatched"} == 1
+        expr: baton_validator_problem{reason=~"performance|machine_down|members|key_mismatch|node_down|unwatched"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -57,14 +57,14 @@ groups:
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorsignerdown"
 
       # The validator is signing, but some signatures are late or missing.
-      - alert: ValidatorMissesVotes
+      - alert: ValidatorMissingVotes
         expr: sum by (job, chain) (increase(baton_validator_requests_total{result="missed"}[10m])) > 10
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Sign requests for {{ $labels.chain }} are timing out without a quorum"
           description: "Check the network between the signers and the raftify.performance setting."
-          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatormissesvotes"
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatormissingvotes"
       - alert: ValidatorSlow
         expr: histogram_quantile(0.9, sum by (job, chain, le) (rate(baton_validator_decision_seconds_bucket[5m]))) > 0.5
         for: 10m

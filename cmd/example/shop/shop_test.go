@@ -142,7 +142,7 @@ func TestOffersExpire(t *testing.T) {
 	c.Wait(time.Minute - time.Millisecond)
 	c.Send("bob", Buy{Asset: "gold", Count: 14, Limit: 20})
 	for _, e := range c.Wait(time.Millisecond) {
-		if e.Type == chain.EventDuePostponed {
+		if e.Type == chain.EventTimerPostponed {
 			t.Errorf("%s", e.Fields)
 		}
 	}

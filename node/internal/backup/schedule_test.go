@@ -91,9 +91,9 @@ func TestNodesShareTheBlocks(t *testing.T) {
 			}
 			job.Node, due.next = due.node, time.Now().Add(time.Duration(50+rng.IntN(10))*time.Second)
 			res := mustRun(t, job)
-			savedUntil = due.node.timeOf(res.Newest.To)
-			if res.Newest.Time != savedUntil.UnixMilli() {
-				t.Fatalf("the record is %+v, but its last block has the time %d", res.Newest, savedUntil.UnixMilli())
+			savedUntil = due.node.timeOf(res.Latest.To)
+			if res.Latest.Time != savedUntil.UnixMilli() {
+				t.Fatalf("the record is %+v, but its last block has the time %d", res.Latest, savedUntil.UnixMilli())
 			}
 			if res.Blocks == 0 {
 				continue
@@ -160,7 +160,7 @@ func TestBlocksAreSavedUntilAStalledExportFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		job, first, _ := scheduled(t, newNamesOnly(), api.HeightRange{From: 1, To: 1})
 		n := &growingNode{genesis: time.Now(), status: first.status}
-		n.status.Record.StateCostMs = 0
+		n.status.Record.StateExportMs = 0
 		job.Node, job.Interval = n, 0
 		done := make(chan error, 1)
 		go func() {
@@ -171,7 +171,7 @@ func TestBlocksAreSavedUntilAStalledExportFails(t *testing.T) {
 			<-time.After(BlockInterval)
 			status, err := n.BackupStatus(t.Context())
 			must(t, err)
-			if unsaved := time.Since(n.timeOf(status.Record.Newest.To)); unsaved > BlockInterval {
+			if unsaved := time.Since(n.timeOf(status.Record.Latest.To)); unsaved > BlockInterval {
 				t.Fatalf("after %v, the last saved block is %v old", time.Since(n.genesis), unsaved)
 			}
 		}
@@ -244,15 +244,15 @@ func TestInterruptedRunsLeaveNoGap(t *testing.T) {
 		job.Store = &fullStore{store, 1}
 		res, err := job.Run(t.Context())
 		saved := n.status.Record.Saved
-		if res.Blocks == 0 || len(saved) != 1 || saved[0].To != res.Newest.To {
+		if res.Blocks == 0 || len(saved) != 1 || saved[0].To != res.Latest.To {
 			t.Fatalf("%v are saved after %+v: %v", saved, res, err)
 		}
-		if res.Newest.From != 0 && res.Newest.To != tip {
+		if res.Latest.From != 0 && res.Latest.To != tip {
 			t.Fatalf("old blocks were saved before the new blocks: %v", saved)
 		}
 		complete = err == nil
 	}
-	if got := n.status.Record.Newest; got.From != 1 || got.To != tip {
+	if got := n.status.Record.Latest; got.From != 1 || got.To != tip {
 		t.Errorf("%#v", got)
 	}
 }
@@ -279,7 +279,7 @@ func TestChangesMakeAStateDue(t *testing.T) {
 			n.status.StartedAt = time.Now().UnixMilli() + 1
 		}
 		// The blocks are saved even if the export fails.
-		if res, err := job.Run(t.Context()); errors.Is(err, errNoState) != c.due || res.Newest.To != tip {
+		if res, err := job.Run(t.Context()); errors.Is(err, errNoState) != c.due || res.Latest.To != tip {
 			t.Errorf("%s: %+v: %v", name, res, err)
 		}
 	}

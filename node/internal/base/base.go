@@ -172,7 +172,7 @@ func (b *Base) DirError(err error) error {
 
 // Logger returns a logger that tags each line with the given component name.
 func (b *Base) Logger(part string) zerolog.Logger {
-	return b.cfg.Logger.With().Str("part", part).Logger()
+	return b.cfg.Logger.With().Str("component", part).Logger()
 }
 
 // MakeGenesis recomputes block 0, so that a corrupt copy can be repaired.

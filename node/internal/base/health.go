@@ -30,7 +30,7 @@ func (b *Base) Examine(now time.Time) []api.Problem {
 		problems = append(problems, health.NewProblem(api.ReasonCodeMissing, "%v", err))
 	}
 	if err := b.Repairer.Failure(); err != nil {
-		problems = append(problems, health.NewProblem(api.ReasonDamaged, "%v", err))
+		problems = append(problems, health.NewProblem(api.ReasonCorrupt, "%v", err))
 	}
 	if err := b.Scrubber.Failure(); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonDiskFailing, "stored data cannot be read: %.300v", err))
@@ -69,7 +69,7 @@ type Report struct {
 func ReportText(r api.Reason) string {
 	return map[api.Reason]string{
 		api.ReasonCodeMissing:    "it lacks the chain's version of the application",
-		api.ReasonOtherProgram:   "it runs different code under the same version name",
+		api.ReasonBinaryMismatch: "it runs different code under the same version name",
 		api.ReasonIndex:          "its index database or the application's Index method is failing",
 		api.ReasonNondeterminism: "it could not reproduce a block",
 		api.ReasonHandler:        "the application crashed its process",
@@ -78,9 +78,9 @@ func ReportText(r api.Reason) string {
 		api.ReasonDiskLow:        "its disk is low on free space",
 		api.ReasonDiskFull:       "its disk is full",
 		api.ReasonDiskFailing:    "its disk is failing",
-		api.ReasonDamaged:        "its data directory is corrupt",
-		api.ReasonOtherChain:     "it is on a fork of the chain",
-		api.ReasonStuck:          "it has stopped receiving blocks",
+		api.ReasonCorrupt:        "its data directory is corrupt",
+		api.ReasonChainMismatch:  "it is on a fork of the chain",
+		api.ReasonSyncStalled:    "it has stopped receiving blocks",
 		api.ReasonBehind:         "it has been behind for more than a minute",
 		api.ReasonIndexBehind:    "its index is behind",
 		api.ReasonWebhook:        "a webhook is failing or behind",
@@ -134,7 +134,7 @@ func (b *Base) collectHealth(s Samples) {
 	voters := health.CountVoters(&c)
 	s.Gauge("verdict", "Verdict of `baton status` on this node: 0 is OK, 1 a warning, 2 critical.",
 		float64(c.Verdict.Level.ExitStatus()))
-	_, frozen := health.Find(c.Problems, api.ReasonFrozen) // a frozen node's view is out of date
+	_, frozen := health.Find(c.Problems, api.ReasonUnresponsive) // a frozen node's view is out of date
 	s.Gauge("has_leader", "1 while this node is the leader or is in contact with a leader.",
 		Truth(c.Leader != "" && !frozen))
 	s.Gauge("voters",

@@ -206,7 +206,8 @@ func (i *Installer) Run(ctx context.Context) {
 				i.deps.Logger.Info().Err(err).Msg("aborted snapshot download")
 			default:
 				if !errors.Is(err, errBlocksAreBetter) && !i.observes() { // an observer polls constantly, so do not log
-					i.deps.Logger.Warn().Err(err).Dur("again_in", retry).Msg("failed to install snapshot; will retry")
+					i.deps.Logger.Warn().Err(err).Dur("retry_after", retry).
+						Msg("failed to install snapshot; will retry")
 				}
 				pause, retry = retry, min(2*retry, longestRetry)
 			}
@@ -327,7 +328,7 @@ func (i *Installer) Install(ctx context.Context, offer statesync.Offer) (err err
 	log := i.deps.Logger
 	h := uint64(offer.Final.Block.Header.Height)
 	began := time.Now()
-	log.Info().Uint64("height", h).Uint64("own_height", uint64(i.deps.Chain.Height())).Strs("from", offer.Peers).
+	log.Info().Uint64("height", h).Uint64("local_height", uint64(i.deps.Chain.Height())).Strs("from", offer.Peers).
 		Msg("started downloading snapshot from peers")
 	writer, snapshot, err := i.deps.States.Transfer(ctx, i.deps.Store, offer)
 	if err != nil {

@@ -99,7 +99,7 @@ func (b *Backups) Newest() api.Backup {
 	if b.expected.Load() == nil {
 		return api.Backup{}
 	}
-	return b.Record().Newest
+	return b.Record().Latest
 }
 
 // TrackExport records that the node is exporting a state at height h or above, until done is called.
@@ -161,8 +161,8 @@ func (b *Backups) Problems(now time.Time) []api.Problem {
 		return nil
 	}
 	var p api.Problem
-	stateAge, cost := now.Sub(time.UnixMilli(r.StateTime)), time.Duration(r.StateCostMs)*time.Millisecond
-	switch age := now.Sub(time.UnixMilli(r.Newest.Time)); {
+	stateAge, cost := now.Sub(time.UnixMilli(r.StateTime)), time.Duration(r.StateExportMs)*time.Millisecond
+	switch age := now.Sub(time.UnixMilli(r.Latest.Time)); {
 	case r.Error != "":
 		p = health.NewProblem(api.ReasonBackup, "the last backup failed: %s", r.Error)
 	case r.State != "" && age > backupOld:

@@ -233,7 +233,7 @@ func oneLine(err error) string {
 
 // storeProblem converts an error from the store check into a health problem, with advice for the operator.
 func storeProblem(err error) api.Problem {
-	p := problemOf(err, api.ReasonDamaged)
+	p := problemOf(err, api.ReasonCorrupt)
 	if damage, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
 		p.Text = damage.Err.Error() + ", so the store cannot compact its files"
 		p.Next = "Check that disk. Then stop the node, run `baton reinit`, and start it. If it is the only node, " +

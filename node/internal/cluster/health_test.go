@@ -187,7 +187,7 @@ func TestHealthOfStore(t *testing.T) {
 	var log fitnessLog
 	h := NewHealth(HealthConfig{LeadLast: true}, &log)
 	h.set(nil, &blockstore.CorruptionError{Op: blockstore.OpCheckFiles, Err: errors.New("7.sst")}, nil, nil)
-	if p := h.Problems(); len(p) != 1 || p[0].Reason != api.ReasonDamaged || !strings.Contains(p[0].Next, "reinit") {
+	if p := h.Problems(); len(p) != 1 || p[0].Reason != api.ReasonCorrupt || !strings.Contains(p[0].Next, "reinit") {
 		t.Errorf("problems %v", p)
 	}
 	h.set(nil, nil, nil, nil)

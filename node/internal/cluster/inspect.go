@@ -27,7 +27,7 @@ const (
 // Inspect queries all nodes about a topic in parallel, and returns their responses sorted by id.
 func Inspect(ctx context.Context, through Inspector, nodes []peer.Peer, topic api.Topic) []api.Inspection {
 	limit := inspectTimeout
-	if topic == api.TopicCheckup {
+	if topic == api.TopicDiagnostics {
 		limit = checkupTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -37,7 +37,7 @@ func Inspect(ctx context.Context, through Inspector, nodes []peer.Peer, topic ap
 	for i, p := range nodes {
 		requests.Go(func() {
 			answer, err := through.Inspect(ctx, p.ID, topic)
-			out[i] = api.Inspection{ID: p.ID, Addr: p.Addr, Answer: answer}
+			out[i] = api.Inspection{ID: p.ID, Addr: p.Addr, Result: answer}
 			if err != nil {
 				out[i].Error = err.Error()
 			}

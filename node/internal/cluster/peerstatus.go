@@ -262,15 +262,15 @@ func (p *PeerStatus) Cluster() api.Cluster {
 		ownLag = lag(leader.status.Height, leader.own)
 	}
 	for _, m := range s.Members {
-		v := api.ClusterMember{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Held: m.Held, HeardMs: -1}
+		v := api.ClusterMember{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Held: m.Held, ReportAgeMs: -1}
 		a, ok := p.answers[m.ID]
 		switch {
 		case m.ID == s.ID:
-			v.HeardMs = 0
+			v.ReportAgeMs = 0
 			v.NodeReport = self
 			v.Lag = ownLag
 		case ok:
-			v.HeardMs = now.Sub(a.at).Milliseconds()
+			v.ReportAgeMs = now.Sub(a.at).Milliseconds()
 			v.RTTMicros = a.rtt.Microseconds()
 			v.NodeReport = a.status
 			v.Lag = lag(ownLag+a.own, a.status.Height)

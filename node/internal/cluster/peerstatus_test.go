@@ -78,7 +78,7 @@ func TestPeerStatus(t *testing.T) {
 			t.Fatalf("%+v", c)
 		}
 		for _, m := range c.Members {
-			complete = complete && m.Lag == lags[m.ID] && (m.HeardMs >= 0) == (m.ID != "node4")
+			complete = complete && m.Lag == lags[m.ID] && (m.ReportAgeMs >= 0) == (m.ID != "node4")
 		}
 		if complete {
 			break

@@ -42,8 +42,8 @@ func (p *Prober) Paths(ctx context.Context) []api.Path {
 		tests.Go(func() {
 			result := p.election.Probe(ctx, m.ID)
 			path.RTTMicros = result.RTT.Microseconds()
-			path.Large = result.Large
-			path.DatagramsBack = result.Datagrams
+			path.LargePacketsOK = result.Large
+			path.InboundUDP = result.Datagrams
 			if result.Err != nil {
 				path.GossipError = result.Err.Error()
 			}
@@ -86,7 +86,7 @@ func (p *Prober) Run(ctx context.Context) {
 		before, pause := lost, probePause
 		lost = map[string]int{}
 		for _, path := range p.Paths(ctx) {
-			if path.GossipError == "" && !path.Large {
+			if path.GossipError == "" && !path.LargePacketsOK {
 				lost[path.To] = before[path.To] + 1
 				p.Suspect()
 			}

@@ -92,7 +92,7 @@ type sample struct {
 
 // speedResult is the outcome of one measurement tick. It is immutable once published.
 type speedResult struct {
-	figures api.Speed
+	figures api.Latency
 	// unexplained is figures.Jitter minus the time that pings may have spent queued behind this node's own traffic.
 	unexplained int64
 	minRTT      map[string]time.Duration // by member
@@ -116,8 +116,8 @@ func (s *Speed) Slow() (why string, yields bool) {
 	return r.slow, r.yields
 }
 
-// Report returns the values for the Speed and YieldedMs fields of [api.NodeReport].
-func (s *Speed) Report() (figures api.Speed, yieldedMs int64) {
+// Report returns the values for the Speed and SinceYieldMs fields of [api.NodeReport].
+func (s *Speed) Report() (figures api.Latency, yieldedMs int64) {
 	r := s.newest()
 	if !r.yielded.IsZero() {
 		yieldedMs = max(1, time.Since(r.yielded).Milliseconds())
@@ -273,17 +273,17 @@ func (s *Speed) judge(r *speedResult, status *core.Status, reports map[string]ap
 	why, answering, able := "", false, false // answering: another voter has reported; able: it reported measurements
 	for _, id := range slices.Sorted(maps.Keys(reports)) {
 		other := reports[id]
-		at := now.Add(-time.Duration(other.YieldedMs) * time.Millisecond)
-		if other.YieldedMs > 0 && at.After(s.lastYield) {
+		at := now.Add(-time.Duration(other.SinceYieldMs) * time.Millisecond)
+		if other.SinceYieldMs > 0 && at.After(s.lastYield) {
 			s.lastYield = at
 		}
 		if !status.Cfg.IsVoter(core.NodeID(id)) {
 			continue
 		}
-		answering, able = true, able || other.Speed != api.Speed{}
+		answering, able = true, able || other.Latency != api.Latency{}
 		// Compare only with a voter that is not itself slower than this node in some other respect.
-		if why == "" && other.Ready && slower(other.Speed, r.figures, "") == "" {
-			why = slower(own, other.Speed, id)
+		if why == "" && other.Ready && slower(other.Latency, r.figures, "") == "" {
+			why = slower(own, other.Latency, id)
 		}
 	}
 	switch {
@@ -312,7 +312,7 @@ func (s *Speed) judge(r *speedResult, status *core.Status, reports map[string]ap
 
 // slower describes the first measurement in which own is much worse than other, or returns "" if there is none. id is
 // the other node's id.
-func slower(own, other api.Speed, id string) string {
+func slower(own, other api.Latency, id string) string {
 	for _, f := range []struct {
 		own, other int64
 		margin     time.Duration

@@ -119,7 +119,7 @@ func (u *Upgrades) enough(ready []string, force bool) bool {
 func describeMissing(missing []api.NotReady) string {
 	texts := make([]string, len(missing))
 	for i, m := range missing {
-		texts[i] = m.ID + ": " + m.Why
+		texts[i] = m.ID + ": " + m.Reason
 	}
 	return strings.Join(texts, "; ")
 }
@@ -167,7 +167,7 @@ func (u *Upgrades) Ready(ctx context.Context, st *chain.State, version string) (
 			first[trials[i].On] = i
 		}
 		if why != "" {
-			missing = append(missing, api.NotReady{ID: string(m.ID), Why: why})
+			missing = append(missing, api.NotReady{ID: string(m.ID), Reason: why})
 		} else {
 			ready = append(ready, string(m.ID))
 		}
@@ -219,7 +219,7 @@ const noStateYet = "it has the code, but no chain state yet"
 // CheckProposal returns an error if version should not be proposed because no node has its code.
 func (u *Upgrades) CheckProposal(ctx context.Context, version string) error {
 	ready, missing := u.Ready(ctx, u.cfg.Chain.State(), version)
-	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m api.NotReady) bool { return m.Why == noStateYet }) {
+	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m api.NotReady) bool { return m.Reason == noStateYet }) {
 		return fmt.Errorf("no node can run %s: install it first, or correct it; %s", version, describeMissing(missing))
 	}
 	return nil

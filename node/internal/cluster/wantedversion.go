@@ -80,6 +80,6 @@ func (w *WantedVersion) problem(why string) {
 		return
 	}
 	w.logged = why
-	w.cfg.Logger.Warn().Str("version", w.Get()).Str("why", why).
+	w.cfg.Logger.Warn().Str("version", w.Get()).Str("reason", why).
 		Msg("cannot propose the version set in upgrade.to")
 }

@@ -146,7 +146,7 @@ func TestRestoreDuringExport(t *testing.T) {
 	for _, n := range s.Nodes {
 		running.Go(func() { s.runTimer(ctx, n, &stateDue) })
 	}
-	s.await("blocks above the state", func() (bool, error) { return s.lastSavedBlock() > first.Newest.To, nil })
+	s.await("blocks above the state", func() (bool, error) { return s.lastSavedBlock() > first.Latest.To, nil })
 	stateDue.Store(true)
 	exportBegan := s.awaitLateExport(first.State)
 	disaster := time.Now()
@@ -168,7 +168,7 @@ func TestRestoreDuringExport(t *testing.T) {
 	// The payments have consecutive nonces, so the balance shows which have survived.
 	lost := payments[min(s.received()-1, len(payments)):]
 	t.Logf("unfinished exports: %d, after %.1f s; blocks saved above the first state: %d; payments lost: %d of %d",
-		len(unfinished), disaster.Sub(exportBegan).Seconds(), saved-first.Newest.Height, len(lost), len(payments))
+		len(unfinished), disaster.Sub(exportBegan).Seconds(), saved-first.Latest.Height, len(lost), len(payments))
 	if len(lost) == 0 {
 		return
 	}

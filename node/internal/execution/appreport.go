@@ -46,7 +46,8 @@ func newAppReport(cfg *Config) *appReport {
 		scheduledBy: counter("scheduled_messages_total",
 			"Scheduled messages executed by this node as the leader. Postponed messages count as failed.",
 			"type", "result"),
-		loadsBy: counter("loads_total", "Oracle fetches (requests for external data) made by this node.", "result"),
+		loadsBy: counter("oracle_fetches_total",
+			"Oracle fetches (requests for external data) made by this node.", "result"),
 	}
 }
 
@@ -84,8 +85,8 @@ func (r *appReport) scheduled(s chain.Scheduled) {
 	if s.Fault == nil {
 		return
 	}
-	r.log.Warn().Stringer("work", s.Name).Str("reason", s.Fault.Message).Bytes("stack", s.Fault.Stack).
-		Msg("scheduled message failed; see the due.failed and due.postponed events for all failures")
+	r.log.Warn().Stringer("timer", s.Name).Str("reason", s.Fault.Message).Bytes("stack", s.Fault.Stack).
+		Msg("scheduled message failed; see the timer.failed and timer.postponed events for all failures")
 }
 
 // loaded records the result of an oracle fetch. The error text is kept out of the status because it may contain a

@@ -184,7 +184,7 @@ func (f *finalizer) logRefused() {
 		return
 	}
 	f.cfg.Logger.Warn().Uint64("refused", refused-f.refused).
-		Msg("chain growth exceeds limits.chain_bytes; refusing transactions, largest first")
+		Msg("chain growth exceeds limits.growth_rate; refusing transactions, largest first")
 	f.refused, f.loggedAt = refused, time.Now()
 }
 

@@ -75,7 +75,7 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 	if _, err := e.replayTo(ctx, start, end.Height()); err != nil {
 		return out, err
 	}
-	out.PresentMicros = time.Since(began).Microseconds()
+	out.CurrentMicros = time.Since(began).Microseconds()
 	began = time.Now()
 	first, err := e.cfg.Executor.Rehearse(ctx, start, version, end.Height(), e.cfg.Store.Block)
 	if err != nil {

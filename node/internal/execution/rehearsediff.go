@@ -35,7 +35,7 @@ func compareStates(
 	counted := map[[2]string]bool{}
 	if err := r.Compare(ctx, actual, func(d chain.Difference) bool {
 		counted[[2]string{d.Group, d.Key}] = true
-		out.Different++
+		out.DifferenceCount++
 		out.Prefixes[d.Group]++
 		if out.Prefixes[d.Group] <= maxExamples {
 			fields := diffJSON("", d.Actual, d.Rehearsed)
@@ -43,7 +43,7 @@ func compareStates(
 				Prefix: d.Group, Key: d.Key, Fields: firstFields(fields), MoreFields: max(0, len(fields)-maxFields),
 			})
 		}
-		return out.Different < maxCompared
+		return out.DifferenceCount < maxCompared
 	}); err != nil {
 		return fmt.Errorf("compare the states: %w", err)
 	}
@@ -53,7 +53,7 @@ func compareStates(
 		}
 		changed := addConversion(&out.Conversions[len(out.Conversions)-1], before, after)
 		if changed && !counted[[2]string{after.Map, string(after.Key)}] {
-			out.Different++
+			out.DifferenceCount++
 			out.Prefixes[after.Map]++
 		}
 	})
@@ -63,7 +63,7 @@ func compareStates(
 // an example if no earlier example shows the same kind of change, so that a rare loss of data is visible too.
 func addConversion(c *api.Conversion, before, after chain.MapEntry) (changed bool) {
 	fields := firstFields(slices.DeleteFunc(diffJSON("", before.Value, after.Value), func(f api.FieldDifference) bool {
-		return f.Present == ""
+		return f.Current == ""
 	}))
 	c.Entries++
 	if changed = len(fields) > 0; changed {
@@ -120,7 +120,7 @@ func diffJSON(path string, a, b json.RawMessage) (fields []api.FieldDifference) 
 	for same < min(len(a), len(b)) && a[same] == b[same] {
 		same++
 	}
-	return []api.FieldDifference{{Path: path, Present: excerpt(a, same), New: excerpt(b, same)}}
+	return []api.FieldDifference{{Path: path, Current: excerpt(a, same), New: excerpt(b, same)}}
 }
 
 // decodeBoth decodes two JSON values if both start with the given bracket.

@@ -23,7 +23,7 @@ func TestDiffJSON(t *testing.T) {
 	}
 	padding := strings.Repeat("é", 1000)
 	f := diffJSON("", []byte(`"`+padding+"old"+padding+`"`), []byte(`"`+padding+"new"+padding+`"`))[0]
-	if !strings.Contains(f.Present, "old") || !strings.Contains(f.New, "new") || len(f.New) > 2*maxValueBytes {
+	if !strings.Contains(f.Current, "old") || !strings.Contains(f.New, "new") || len(f.New) > 2*maxValueBytes {
 		t.Errorf("long values: %+v", f)
 	}
 }

@@ -210,6 +210,6 @@ func (e *Engine) UpgradeProblems() []api.Problem {
 	return []api.Problem{
 		health.NewProblem(api.ReasonMigration, "version %s cannot start: %.512v", st.ChainVersion(), f.err),
 		// report the stall even if no client is waiting
-		health.NewProblem(api.ReasonStalled, "it is the leader but cannot complete the upgrade"),
+		health.NewProblem(api.ReasonCommitStalled, "it is the leader but cannot complete the upgrade"),
 	}
 }

@@ -112,7 +112,7 @@ func Frozen(loopAge, electionTimeout time.Duration) (api.Problem, bool) {
 	if loopAge <= max(time.Second, 2*electionTimeout) {
 		return api.Problem{}, false
 	}
-	return NewProblem(api.ReasonFrozen, "the owner loop has not run for %s", Length(loopAge)), true
+	return NewProblem(api.ReasonUnresponsive, "the owner loop has not run for %s", Length(loopAge)), true
 }
 
 // held records whether the named condition is currently true, and reports whether it has been true in every call for
@@ -229,7 +229,7 @@ func outdatedKeys(f *Facts) (api.Problem, bool) {
 	if c.ConfigVersion > 0 && len(others) < c.Quorum {
 		return api.Problem{}, false
 	}
-	p := NewProblem(api.ReasonCutOff, "this node has only outdated keys for its peers: it does not know the current "+
+	p := NewProblem(api.ReasonIsolated, "this node has only outdated keys for its peers: it does not know the current "+
 		"keys of %s",
 		names(others))
 	p.Next = fmt.Sprintf("If `baton status` on those machines shows a leader, write new files for this node there: "+
@@ -247,7 +247,7 @@ func OtherProgram(c *api.Cluster, own map[string]string) []api.Problem {
 			return m.Fingerprints[version] == own[version]
 		})
 		if 2*len(differ) > len(have) {
-			return []api.Problem{NewProblem(api.ReasonOtherProgram,
+			return []api.Problem{NewProblem(api.ReasonBinaryMismatch,
 				"this node's binary defines different messages for version %s than the binary on %s",
 				version, names(differ))}
 		}
@@ -319,12 +319,12 @@ func noCluster(f *Facts) api.Problem {
 	add("Empty", func(m api.ClusterMember) bool { return Fresh(m) && m.Empty })
 	add("In a cluster without a leader", func(m api.ClusterMember) bool { return Fresh(m) && !m.Empty })
 	for _, m := range those(c, Fresh) {
-		if m.Empty && m.NoBootstrap != "" {
-			text += fmt.Sprintf(". %s will not bootstrap a cluster, because %s", m.ID, m.NoBootstrap)
+		if m.Empty && m.BootstrapBlocker != "" {
+			text += fmt.Sprintf(". %s will not bootstrap a cluster, because %s", m.ID, m.BootstrapBlocker)
 		}
-		lost = lost || !m.Empty || m.NoBootstrap != ""
+		lost = lost || !m.Empty || m.BootstrapBlocker != ""
 	}
-	permitted := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return m.Permitted })
+	permitted := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return m.BootstrapPermitted })
 	if !lost && !permitted {
 		text += ". The responding nodes have no permission to bootstrap a chain"
 	}
@@ -353,8 +353,8 @@ func WhyNoBootstrap(c *api.Cluster) string {
 		case !Fresh(m):
 		case !m.Empty:
 			return m.ID + " is in a cluster"
-		case m.NoBootstrap != "":
-			return m.ID + " will not bootstrap a cluster, because " + m.NoBootstrap
+		case m.BootstrapBlocker != "":
+			return m.ID + " will not bootstrap a cluster, because " + m.BootstrapBlocker
 		}
 	}
 	return ""
@@ -425,8 +425,8 @@ func (e *Examiner) progress(f *Facts, now time.Time) (problems []api.Problem) {
 			max(f.LeaderHeight, c.Height)-c.Height))
 	}
 	behind := f.LeaderHeight > c.Height || f.Sync != nil || f.NoCode
-	if e.held("stuck", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "", 2*e.limit(), now) {
-		problems = append(problems, NewProblem(api.ReasonStuck,
+	if e.held("sync_stalled", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "", 2*e.limit(), now) {
+		problems = append(problems, NewProblem(api.ReasonSyncStalled,
 			"the leader has later blocks, but this node is stuck at height %d", c.Height))
 	}
 	// Expect progress only if a majority is available. Otherwise the missing majority is reported, not a stall.
@@ -439,10 +439,10 @@ func (e *Examiner) progress(f *Facts, now time.Time) (problems []api.Problem) {
 	}
 	switch count := f.StepDowns - e.stepDowns; {
 	case count >= stepDownsAlarm && (blocks || now.Sub(e.stepDown) < time.Minute):
-		problems = append(problems, NewProblem(api.ReasonStalled,
+		problems = append(problems, NewProblem(api.ReasonCommitStalled,
 			"this node has stepped down %d times because it could not commit in time%s", count, lacking))
 	case blocks && c.Leader != "", clients:
-		problems = append(problems, NewProblem(api.ReasonStalled,
+		problems = append(problems, NewProblem(api.ReasonCommitStalled,
 			"transactions are waiting, but no block after %d has become final%s", c.Height, lacking))
 	}
 	return problems

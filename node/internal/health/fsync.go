@@ -17,7 +17,7 @@ const (
 
 // MeasureFsync times small synchronous writes in dir, and stores the median and worst latency, or the error, in c. It
 // removes its test file afterwards.
-func MeasureFsync(disk blockstore.FS, dir string, c *api.Checkup) {
+func MeasureFsync(disk blockstore.FS, dir string, c *api.Diagnostics) {
 	path := disk.PathJoin(dir, fsyncFile)
 	defer disk.Remove(path) //nolint:errcheck // the next measurement replaces it
 	var took []time.Duration
@@ -32,6 +32,6 @@ func MeasureFsync(disk blockstore.FS, dir string, c *api.Checkup) {
 	if len(took) > 0 {
 		slices.Sort(took)
 		c.FsyncMicros = took[len(took)/2].Microseconds()
-		c.WorstFsyncMicros = took[len(took)-1].Microseconds()
+		c.MaxFsyncMicros = took[len(took)-1].Microseconds()
 	}
 }

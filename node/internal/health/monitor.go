@@ -28,7 +28,7 @@ const (
 const (
 	AlarmElection    = "election"
 	AlarmReplication = "replication"
-	AlarmOldDir      = "old_dir"
+	AlarmStaleDir    = "stale_dir"
 )
 
 // Source detects a node's current problems. A Monitor calls it from a single goroutine. It must not block on I/O.
@@ -82,7 +82,7 @@ func NewMonitor(log zerolog.Logger, metrics prometheus.Registerer) *Monitor {
 	}, []string{"reason"})
 	metrics.MustRegister(m.alarms, m.gauges)
 	// Initialize each series to 0, so that Prometheus sees the first alarm as an increase.
-	for _, name := range []string{AlarmElection, AlarmReplication, AlarmOldDir} {
+	for _, name := range []string{AlarmElection, AlarmReplication, AlarmStaleDir} {
 		m.alarms.WithLabelValues(name)
 	}
 	for _, k := range kinds {

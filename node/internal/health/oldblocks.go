@@ -253,7 +253,7 @@ func MayLoseBlocks(c *api.Cluster, id string) error {
 		return nil
 	}
 	m := c.Members[i]
-	if m.HeardMs < 0 {
+	if m.ReportAgeMs < 0 {
 		if unique := UniqueHistory(c, id, UnknownHistory(), c.Height); unique != "" {
 			return fmt.Errorf("%s has not reported since %s started, and may be the only member that stores %s: "+
 				"start it", id, c.Node, unique)

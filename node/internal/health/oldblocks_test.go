@@ -104,7 +104,7 @@ func TestMayLoseBlocksWithoutReport(t *testing.T) {
 		"the loss was accepted":    {api.StoredHistory{Base: 50}, 50, true},
 	} {
 		c := storing(histories{{}, x.other})
-		c.Members[0].Alive, c.Members[0].HeardMs = false, -1
+		c.Members[0].Alive, c.Members[0].ReportAgeMs = false, -1
 		c.AcceptedLoss.BlocksBelow = x.accepted
 		if err := MayLoseBlocks(c, "n1"); (err != nil) != x.refused {
 			t.Errorf("%s: %v", name, err)

@@ -23,7 +23,7 @@ type kind struct {
 // kinds lists all reasons, the most important first.
 var kinds = []kind{
 	{
-		reason: api.ReasonFrozen, alarm: true, quiet: patience,
+		reason: api.ReasonUnresponsive, alarm: true, quiet: patience,
 		cause: "The node has not handled a vote, heartbeat or block for a second, so its view of the cluster is " +
 			"out of date.",
 		advice: "Check the load on that machine, and restart the node.",
@@ -64,7 +64,7 @@ var kinds = []kind{
 		guide:  "RECOVERY.md#recover",
 	},
 	{
-		reason: api.ReasonCutOff, alarm: true, quiet: patience,
+		reason: api.ReasonIsolated, alarm: true, quiet: patience,
 		cause: "A replica cannot reach any processor, or its token is refused. A processor knows only outdated " +
 			"keys for its peers, and needs [new files](KEYS.md#a-node-has-outdated-keys).",
 		advice: "Check that the processors are running, and that the network to them works. If the message names a " +
@@ -78,7 +78,7 @@ var kinds = []kind{
 		advice: "Lower the machines' MTU to match the network between them, or allow ICMP.",
 	},
 	{
-		reason: api.ReasonOtherChain, alarm: true,
+		reason: api.ReasonChainMismatch, alarm: true,
 		cause: "A member has a different genesis file, or a replica holds blocks that were lost in a recovery. In " +
 			"the second case, the replica's old data directory is the record of what was lost, and may be the last " +
 			"copy.",
@@ -86,7 +86,7 @@ var kinds = []kind{
 			"it again. On a replica, keep the old data directory.",
 	},
 	{
-		reason: api.ReasonOtherCluster, alarm: true,
+		reason: api.ReasonClusterMismatch, alarm: true,
 		cause:  "A node from another cluster of this chain responds, but has no valid processor key.",
 		advice: "Retire that machine: stop it, or block the peer port to it.",
 		guide:  "RECOVERY.md#precedence-of-the-root-key",
@@ -115,7 +115,7 @@ var kinds = []kind{
 	},
 	{
 		reason: api.ReasonDiskFull, alarm: true,
-		cause: "Less than a quarter of `limits.free_bytes` is free. A leader refuses transactions with 507.",
+		cause: "Less than a quarter of `limits.min_free_bytes` is free. A leader refuses transactions with 507.",
 		advice: "Free space on that disk or enlarge it. Leave the node running: it resumes by itself, but it cannot " +
 			"start on a completely full disk.",
 		guide: "OPERATING.md#limit-the-disk-space",
@@ -132,7 +132,7 @@ var kinds = []kind{
 		advice: "If this persists, read the voters' logs, and run `baton doctor`.",
 	},
 	{
-		reason: api.ReasonStalled, alarm: true,
+		reason: api.ReasonCommitStalled, alarm: true,
 		cause: "Transactions or blocks have waited for 5 s without any block becoming final, or the node has " +
 			"stepped down twice because its blocks were not acknowledged.",
 		advice: "Read the leader's log, and run `baton doctor` to test the disks and the network.",
@@ -145,21 +145,21 @@ var kinds = []kind{
 			"the connection.",
 	},
 	{
-		reason: api.ReasonStuck, alarm: true,
+		reason: api.ReasonSyncStalled, alarm: true,
 		cause: "The leader has later blocks, but the node's height has not changed for 10 s.",
 		advice: "Read that node's log. On a replica, check sync.sources. If the data directory is corrupt, stop the " +
 			"node and run `baton reinit`.",
 	},
 	{
-		reason: api.ReasonDamaged, alarm: true, quiet: patience,
+		reason: api.ReasonCorrupt, alarm: true, quiet: patience,
 		cause: "A block could not be repaired, a table file is corrupt, or files were deleted while the node was " +
 			"running.",
 		advice: "Start a node that has the block. If only a signature is lost, let the affected node lead, so that " +
 			"it signs again. Use `baton reinit` only if another node has all of this node's blocks.",
-		guide: "TROUBLESHOOTING.md#damaged-data",
+		guide: "TROUBLESHOOTING.md#corrupt-data",
 	},
 	{
-		reason: api.ReasonOtherProgram, alarm: true,
+		reason: api.ReasonBinaryMismatch, alarm: true,
 		cause: "The binary defines different messages than the other nodes do under the same version name.",
 		advice: "Install the same binary everywhere. If the messages were meant to change, release them under a new " +
 			"version name.",
@@ -238,7 +238,8 @@ var kinds = []kind{
 	{
 		reason: api.ReasonApplication,
 		cause: "The application's own health check fails, its worker failed within the last 30 s, or every `Fetch` " +
-			"fails on this node (`baton_loads_total`). As leader, the node then rejects transactions that load data.",
+			"fails on this node (`baton_oracle_fetches_total`). As leader, the node then rejects transactions " +
+			"that load data.",
 		advice: "Read the application's error in `baton status` or in that node's log. Fix what the application " +
 			"needs, such as a setting in the app section of the config. If that node is the leader, run `baton " +
 			"leader transfer` so that another node leads while you fix it.",
@@ -265,7 +266,7 @@ var kinds = []kind{
 	},
 	{
 		reason: api.ReasonDiskLow,
-		cause: "Less than `limits.free_bytes` is free, so a leader transfers its leadership. Alternatively, the " +
+		cause: "Less than `limits.min_free_bytes` is free, so a leader transfers its leadership. Alternatively, the " +
 			"disk that holds `meta_dir` is full.",
 		advice: "Free space on that disk or enlarge it. If the node stores more history than you need, set a " +
 			"shorter retention.period and restart it. Blocks within that period are never deleted to make room.",

@@ -20,7 +20,7 @@ const (
 
 // Fresh reports whether a member's last health report is recent enough to rely on.
 func Fresh(m api.ClusterMember) bool {
-	return m.HeardMs >= 0 && m.HeardMs <= reportLasts.Milliseconds()
+	return m.ReportAgeMs >= 0 && m.ReportAgeMs <= reportLasts.Milliseconds()
 }
 
 // Voters summarizes how many of a cluster's voters are available, and which are not.
@@ -56,8 +56,8 @@ func CountVoters(c *api.Cluster) Voters {
 
 // disabling returns the first of m's problems that may keep it from acknowledging the next block, if there is one.
 func disabling(m api.ClusterMember) (api.Problem, bool) {
-	return Find(m.Problems, api.ReasonFrozen, api.ReasonRemoved, api.ReasonReplaced, api.ReasonCodeMissing,
-		api.ReasonDiskFull, api.ReasonDiskFailing, api.ReasonStuck, api.ReasonLargePackets, api.ReasonDamaged,
+	return Find(m.Problems, api.ReasonUnresponsive, api.ReasonRemoved, api.ReasonReplaced, api.ReasonCodeMissing,
+		api.ReasonDiskFull, api.ReasonDiskFailing, api.ReasonSyncStalled, api.ReasonLargePackets, api.ReasonCorrupt,
 		api.ReasonProcessorKey)
 }
 
@@ -182,13 +182,14 @@ func Judge(c *api.Cluster) api.Verdict {
 // heading, such as "STALLED", and the problem responsible. problems contains the problems of all members.
 func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem, found bool) {
 	heads := map[api.Reason]string{
-		api.ReasonFrozen: "FROZEN", api.ReasonRemoved: "REMOVED", api.ReasonReplaced: "REPLACED",
-		api.ReasonCutOff:    "CUT OFF",
+		api.ReasonUnresponsive: "FROZEN", api.ReasonRemoved: "REMOVED", api.ReasonReplaced: "REPLACED",
+		api.ReasonIsolated:  "CUT OFF",
 		api.ReasonNoCluster: "NO CLUSTER", api.ReasonDiskFull: "NO SPACE", api.ReasonCodeMissing: "NO CODE",
-		api.ReasonStalled: "STALLED", api.ReasonLargePackets: "STALLED",
+		api.ReasonCommitStalled: "STALLED", api.ReasonLargePackets: "STALLED",
 		api.ReasonRecovering: "RECOVERING",
 	}
-	if p, found = Find(c.Problems, api.ReasonFrozen, api.ReasonRemoved, api.ReasonReplaced, api.ReasonCutOff); found {
+	p, found = Find(c.Problems, api.ReasonUnresponsive, api.ReasonRemoved, api.ReasonReplaced, api.ReasonIsolated)
+	if found {
 		return heads[p.Reason], p, true
 	}
 	if c.ConfigVersion == 0 {
@@ -197,7 +198,7 @@ func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem,
 		}
 		return heads[p.Reason], p, true
 	}
-	stalled, isStalled := Find(problems, api.ReasonStalled)
+	stalled, isStalled := Find(problems, api.ReasonCommitStalled)
 	if c.Leader == "" {
 		p = leaderless(c)
 		_, reported := Find(c.Problems, api.ReasonNoMajority)
@@ -224,7 +225,7 @@ func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem,
 // withCause takes p, which reports a stall or a missing leader, and replaces its advice with the advice for the
 // underlying cause, if one of the other problems explains it.
 func withCause(c *api.Cluster, p api.Problem, problems []api.Problem) api.Problem {
-	cause, found := Find(problems, api.ReasonLargePackets, api.ReasonOtherChain, api.ReasonMigration,
+	cause, found := Find(problems, api.ReasonLargePackets, api.ReasonChainMismatch, api.ReasonMigration,
 		api.ReasonCodeMissing, api.ReasonProcessorKey, api.ReasonDiskFailing, api.ReasonPeerLink)
 	if found {
 		p.Next = cause.Next
@@ -294,7 +295,7 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 		}
 		for _, p := range m.Problems {
 			waits := slices.Contains([]api.Reason{
-				api.ReasonNoLeader, api.ReasonNoMajority, api.ReasonNoCluster, api.ReasonCutOff, api.ReasonRemoved,
+				api.ReasonNoLeader, api.ReasonNoMajority, api.ReasonNoCluster, api.ReasonIsolated, api.ReasonRemoved,
 			}, p.Reason)
 			switch {
 			case !Fresh(m):
@@ -407,7 +408,7 @@ func HealthyVoter(c *api.Cluster, id string) error {
 // because of two such nodes, one may still be acknowledging blocks while the other is not.
 func MayStop(c *api.Cluster, id string) error {
 	return cmp.Or(checkRestart(c, id), mayLose(c, id, c.Quorum, api.ReasonDiskFull, api.ReasonCodeMissing,
-		api.ReasonProcessorKey, api.ReasonDamaged, api.ReasonStuck))
+		api.ReasonProcessorKey, api.ReasonCorrupt, api.ReasonSyncStalled))
 }
 
 // restartBytes is the free space that a start may need to flush the database's log. It is less than the default
@@ -425,7 +426,7 @@ func checkRestart(c *api.Cluster, id string) error {
 				"to %d MiB: free some space first", m.FreeBytes>>20, restartBytes>>20)
 		}
 		// A damaged node must stop to be repaired, and its test writes also fail if its directory was deleted.
-		_, damaged := Find(m.Problems, api.ReasonDamaged)
+		_, damaged := Find(m.Problems, api.ReasonCorrupt)
 		if p, failing := Find(m.Problems, api.ReasonDiskFailing); failing && !damaged {
 			return fmt.Errorf("it may not start again: %s", p.Text)
 		}
@@ -437,11 +438,11 @@ func checkRestart(c *api.Cluster, id string) error {
 // commit without it before it can vote again, so their problems count even if the member shares them. The only
 // exception is corrupt data: if several nodes are corrupt, each must be reinitialized in turn while the others keep
 // running.
-func MayLoseData(c *api.Cluster, id string) error { return mayLose(c, id, c.Quorum, api.ReasonDamaged) }
+func MayLoseData(c *api.Cluster, id string) error { return mayLose(c, id, c.Quorum, api.ReasonCorrupt) }
 
 // MayRemove is like MayLoseData, but for a member that stops being a voter, which can reduce the size of the majority.
 func MayRemove(c *api.Cluster, id string) error {
-	return mayLose(c, id, (CountVoters(c).All-1)/2+1, api.ReasonDamaged)
+	return mayLose(c, id, (CountVoters(c).All-1)/2+1, api.ReasonCorrupt)
 }
 
 // mayLose returns nil if at least quorum voters would still be working without member id. A problem whose reason is
@@ -470,7 +471,7 @@ func mayLose(c *api.Cluster, id string, quorum int, excusable ...api.Reason) err
 		}
 		// These problems also keep a node from becoming ready, and waiting does not help. If we ignore the problem, we
 		// must ignore the lack of readiness too.
-		if p, found := Find(m.Problems, api.ReasonCodeMissing, api.ReasonStuck); found && shared(p) {
+		if p, found := Find(m.Problems, api.ReasonCodeMissing, api.ReasonSyncStalled); found && shared(p) {
 			m.Ready = true
 			m.Syncing = false
 		}

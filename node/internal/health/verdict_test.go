@@ -24,7 +24,7 @@ func five() *api.Cluster {
 func kill(c *api.Cluster, indexes ...int) {
 	for _, i := range indexes {
 		c.Members[i].Alive = false
-		c.Members[i].HeardMs = 13_000
+		c.Members[i].ReportAgeMs = 13_000
 	}
 }
 
@@ -74,10 +74,10 @@ func TestJudge(t *testing.T) {
 		},
 		{func(c *api.Cluster) { ail(c, 0, api.ReasonDiskFull) }, 2, "NO SPACE: n1 (h1): disk_full!", "Free space"},
 		{func(c *api.Cluster) { ail(c, 2, api.ReasonNoLeader) }, 0, "OK", ""}, // a stale report
-		{func(c *api.Cluster) { ail(c, 4, api.ReasonStalled); kill(c, 4) }, 1, "WARNING", "replace"},
+		{func(c *api.Cluster) { ail(c, 4, api.ReasonCommitStalled); kill(c, 4) }, 1, "WARNING", "replace"},
 		{
-			func(c *api.Cluster) { ail(c, 0, api.ReasonStalled); ail(c, 3, api.ReasonLargePackets) },
-			2, "STALLED: n1 (h1): stalled!", "MTU",
+			func(c *api.Cluster) { ail(c, 0, api.ReasonCommitStalled); ail(c, 3, api.ReasonLargePackets) },
+			2, "STALLED: n1 (h1): commit_stalled!", "MTU",
 		},
 		{func(c *api.Cluster) { c.Leader, c.LeaderlessMs = "", 400 }, 2, "NO LEADER for 400 ms: 5 of 5", "doctor"},
 		{
@@ -89,7 +89,7 @@ func TestJudge(t *testing.T) {
 			func(c *api.Cluster) { c.Leader, c.LeaderlessMs = "", 2000; kill(c, 0, 2, 3, 4) }, 2,
 			"NO LEADER for 2.0 s: 1 of 5", "again in a few seconds", // it may just have been removed
 		},
-		{func(c *api.Cluster) { c.Problems = []api.Problem{{Reason: api.ReasonFrozen}} }, 2, "FROZEN", ""},
+		{func(c *api.Cluster) { c.Problems = []api.Problem{{Reason: api.ReasonUnresponsive}} }, 2, "FROZEN", ""},
 	} {
 		c := five()
 		test.change(c)
@@ -161,16 +161,16 @@ func TestMayStopDuringPromotion(t *testing.T) {
 // A chain's health depends on whether it makes progress. Both an idle chain and a busy chain are healthy.
 func TestProgress(t *testing.T) {
 	for want, change := range map[api.Reason]func(*Facts){
-		"idle":              func(*Facts) {},
-		"busy":              func(f *Facts) { f.Cluster.Height++; f.Tip, f.OldestWait = 99, time.Minute },
-		"rejecting":         func(f *Facts) { f.OldestWait = 2 * time.Second },
-		api.ReasonStalled:   func(f *Facts) { f.OldestWait += time.Second },
-		api.ReasonStuck:     func(f *Facts) { f.LeaderHeight = 3 },
-		api.ReasonFrozen:    func(f *Facts) { f.LoopAge += time.Second },
-		api.ReasonPeerLink:  func(f *Facts) { f.Links["n3"] = Link{} },
-		api.ReasonBehind:    func(f *Facts) { f.Sync = &api.SyncStatus{} },
-		api.ReasonNoLeader:  func(f *Facts) { f.Cluster.Leader = ""; f.Cluster.LeaderlessMs += 1000 },
-		api.ReasonNoCluster: func(f *Facts) { f.Cluster.Leader, f.Cluster.ConfigVersion = "", 0 },
+		"idle":                  func(*Facts) {},
+		"busy":                  func(f *Facts) { f.Cluster.Height++; f.Tip, f.OldestWait = 99, time.Minute },
+		"rejecting":             func(f *Facts) { f.OldestWait = 2 * time.Second },
+		api.ReasonCommitStalled: func(f *Facts) { f.OldestWait += time.Second },
+		api.ReasonSyncStalled:   func(f *Facts) { f.LeaderHeight = 3 },
+		api.ReasonUnresponsive:  func(f *Facts) { f.LoopAge += time.Second },
+		api.ReasonPeerLink:      func(f *Facts) { f.Links["n3"] = Link{} },
+		api.ReasonBehind:        func(f *Facts) { f.Sync = &api.SyncStatus{} },
+		api.ReasonNoLeader:      func(f *Facts) { f.Cluster.Leader = ""; f.Cluster.LeaderlessMs += 1000 },
+		api.ReasonNoCluster:     func(f *Facts) { f.Cluster.Leader, f.Cluster.ConfigVersion = "", 0 },
 	} {
 		f := &Facts{Cluster: five(), Links: map[string]Link{}}
 		for _, m := range f.Cluster.Members {
@@ -194,7 +194,7 @@ func TestStepDownsAreAStall(t *testing.T) {
 	f.Cluster.Leader = ""
 	e := Examiner{ElectionTimeout: 300 * time.Millisecond}
 	f.StepDowns = stepDownsAlarm
-	p, _ := Find(e.Examine(f, time.Unix(1, 0)), api.ReasonStalled)
+	p, _ := Find(e.Examine(f, time.Unix(1, 0)), api.ReasonCommitStalled)
 	if !strings.Contains(p.Text, "stepped down 2 times") || !strings.Contains(p.Text, "reached n1 (h1), n3") {
 		t.Errorf("%+v", p)
 	}
@@ -244,7 +244,7 @@ func TestMayNotStopWithoutRestart(t *testing.T) {
 func TestMayStopWithoutDataDirectory(t *testing.T) {
 	c := five()
 	ail(c, 2, api.ReasonDiskFailing)
-	ail(c, 2, api.ReasonDamaged)
+	ail(c, 2, api.ReasonCorrupt)
 	if err := MayStop(c, "n3"); err != nil {
 		t.Error(err)
 	}
@@ -266,7 +266,7 @@ func TestMayNotStopWithFailingDisks(t *testing.T) {
 func TestMayStopDamaged(t *testing.T) {
 	c := five()
 	for i := range 4 {
-		ail(c, i, api.ReasonDamaged)
+		ail(c, i, api.ReasonCorrupt)
 	}
 	if damaged, healthy := MayLoseData(c, "n1"), MayStop(c, "n5"); damaged != nil || healthy == nil {
 		t.Errorf("a damaged node: %v; the healthy one: %v", damaged, healthy)

@@ -32,7 +32,7 @@ const (
 	kindSilent   = "silent"
 	kindReturned = "returned"
 	kindStart    = "start"
-	kindDeath    = "death"
+	kindCrash    = "crash"
 	kindStop     = "stop"
 	kindVersion  = "version"
 	kindKey      = "key"

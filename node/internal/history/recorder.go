@@ -107,8 +107,8 @@ func (r *Recorder) Started(version string) {
 // Died records that this node's previous process exited unexpectedly. Repeated calls for the same exit are ignored.
 func (r *Recorder) Died(d health.Death) {
 	at := d.Time.UnixMilli()
-	key := fmt.Sprint(kindDeath, " ", r.cfg.ID, " ", at)
-	e := api.HistoryEntry{Time: at, Kind: kindDeath, Member: r.cfg.ID, Key: key}
+	key := fmt.Sprint(kindCrash, " ", r.cfg.ID, " ", at)
+	e := api.HistoryEntry{Time: at, Kind: kindCrash, Member: r.cfg.ID, Key: key}
 	r.record(zerolog.DebugLevel, e, "the process of %s exits unexpectedly: %s", r.name(core.NodeID(r.cfg.ID)), d.Cause)
 }
 

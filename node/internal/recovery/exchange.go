@@ -150,7 +150,7 @@ func (c *client) call(ctx context.Context, addr string, q request) (a answer, er
 // exchange sends our status own, which may be nil, to the node at addr and returns its reply.
 func (c *client) exchange(ctx context.Context, addr string, own *NodeStatus) Reply {
 	a, err := c.call(ctx, addr, request{Op: opStatus, Status: own})
-	r := Reply{Addr: addr, Listens: !errors.Is(err, errUnreachable)}
+	r := Reply{Addr: addr, Listening: !errors.Is(err, errUnreachable)}
 	switch {
 	case err != nil:
 		r.Error = err.Error()
@@ -169,8 +169,8 @@ type Reply struct {
 	// Status is nil if the request failed, in which case Error contains the reason.
 	Status *NodeStatus `json:"survey,omitempty"`
 	Error  string      `json:"error,omitempty"`
-	// Listens is set if something accepts connections at the address.
-	Listens bool `json:"listens"`
+	// Listening is set if something accepts connections at the address.
+	Listening bool `json:"listening"`
 
 	brief *NodeStatus // set instead of Status if the nodes share no valid processor key
 }

@@ -115,11 +115,15 @@ func weigh(nodes []*NodeStatus, holds func(Ref) bool) finding {
 // majority reports whether counts returns true for a majority of a cluster's voters, given the statuses of at least
 // one of its nodes. Like an election, it uses the latest configuration and identifies voters by incarnation.
 func majority(nodes []*NodeStatus, counts func(*NodeStatus) bool) bool {
-	newest := slices.MaxFunc(nodes, func(a, b *NodeStatus) int { return a.Seats.Version.Compare(b.Seats.Version) })
-	missing := slices.DeleteFunc(slices.Clone(newest.Seats.Voters), func(voter core.Inc) bool {
-		return slices.ContainsFunc(nodes, func(s *NodeStatus) bool { return s.Seats.Own == voter && counts(s) })
+	newest := slices.MaxFunc(nodes, func(a, b *NodeStatus) int {
+		return a.Incarnations.Version.Compare(b.Incarnations.Version)
 	})
-	return 2*len(missing) < len(newest.Seats.Voters)
+	missing := slices.DeleteFunc(slices.Clone(newest.Incarnations.Voters), func(voter core.Inc) bool {
+		return slices.ContainsFunc(nodes, func(s *NodeStatus) bool {
+			return s.Incarnations.Local == voter && counts(s)
+		})
+	})
+	return 2*len(missing) < len(newest.Incarnations.Voters)
 }
 
 // keep resolves all disputes in favor of this node's cluster, and returns once that decision is durable. It polls the
@@ -155,7 +159,7 @@ func (a *Agent) keep(ctx context.Context) error {
 			"holds a later root-key grant: stop the other cluster or close the peer port to it, and run `recover " +
 			"keep` again")
 	}
-	a.cfg.Logger.Warn().Str("part", "recovery").Msg("an operator has kept this cluster")
+	a.cfg.Logger.Warn().Str("component", "recovery").Msg("an operator has kept this cluster")
 	return nil
 }
 

@@ -318,7 +318,7 @@ func TestModelOfTheEnd(t *testing.T) {
 			s := d.status()
 			s.Halted = true
 			s.Disputes = []Dispute{{}}
-			s.Seats = Seats{Own: core.Inc{byte(i)}, Voters: []core.Inc{{0}, {1}, {2}}}
+			s.Incarnations = Incarnations{Local: core.Inc{byte(i)}, Voters: []core.Inc{{0}, {1}, {2}}}
 			halted = append(halted, s)
 			for _, source := range w.disks {
 				for length := range len(source.chain) + 1 {
@@ -345,18 +345,18 @@ func TestOnlyHaltedVotersEndACluster(t *testing.T) {
 		"":                         func(*NodeStatus) {},
 		"its node still runs":      func(s *NodeStatus) { s.Halted = false },
 		"it was kept":              func(s *NodeStatus) { s.Disputes[0].Kept = true },
-		"its directory is new":     func(s *NodeStatus) { s.Seats.Own = core.Inc{9} },
+		"its directory is new":     func(s *NodeStatus) { s.Incarnations.Local = core.Inc{9} },
 		"its directory is damaged": func(s *NodeStatus) { s.Problems = []string{"damaged"} },
 		"it knows other voters": func(s *NodeStatus) {
-			s.Seats.Version.Ver++
-			s.Seats.Voters = append(s.Seats.Voters, core.Inc{3})
+			s.Incarnations.Version.Ver++
+			s.Incarnations.Voters = append(s.Incarnations.Voters, core.Inc{3})
 		},
 	} {
 		var nodes []*NodeStatus
 		for i := range byte(2) {
 			nodes = append(nodes, &NodeStatus{
 				Halted: true, State: State{Disputes: []Dispute{{}}},
-				Seats: Seats{Own: core.Inc{i}, Voters: []core.Inc{{0}, {1}, {2}}},
+				Incarnations: Incarnations{Local: core.Inc{i}, Voters: []core.Inc{{0}, {1}, {2}}},
 			})
 		}
 		change(nodes[1])

@@ -45,7 +45,7 @@ type Fork struct {
 	// Common is the highest height up to which the two chains agree. Heights that either chain has pruned are assumed
 	// to agree.
 	Common block.Height `json:"common_height"`
-	Own    Branch       `json:"own"`
+	Local  Branch       `json:"local"`
 	Other  Branch       `json:"other"`
 }
 
@@ -156,13 +156,13 @@ func (o *Overview) compare(ctx context.Context, c *client, own chainSource) erro
 			min(ours.Position.Tip.Height, theirs.Position.Tip.Height))
 		f := Fork{Common: common}
 		if err == nil {
-			err = errors.Join(f.Own.list(ctx, ours, sources[ours], common),
+			err = errors.Join(f.Local.list(ctx, ours, sources[ours], common),
 				f.Other.list(ctx, theirs, sources[theirs], common))
 		}
 		if err != nil {
 			return fmt.Errorf("compare %s with %s: %w", ours.ID, theirs.ID, err)
 		}
-		if !o.Cluster.IsZero() || f.Own.Tip > common { // a new node that is merely behind is not a fork
+		if !o.Cluster.IsZero() || f.Local.Tip > common { // a new node that is merely behind is not a fork
 			o.Forks = append(o.Forks, f)
 		}
 	}

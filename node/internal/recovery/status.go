@@ -41,8 +41,8 @@ type NodeStatus struct {
 	// Term is the highest term recorded in the directory. A running node also takes its high-water mark into account.
 	Term   core.Term `json:"term"`
 	Voters []string  `json:"voters,omitempty"`
-	// Seats identifies the directory and the voters by incarnation, which is how an election counts them.
-	Seats Seats `json:"seats,omitzero"`
+	// Incarnations identifies the directory and the voters by incarnation, which is how an election counts them.
+	Incarnations Incarnations `json:"incarnations,omitzero"`
 	// Members contains the node keys and the removed nodes from the latest configuration that the node has stored.
 	Members cluster.StoredPeers `json:"members,omitzero"`
 	// Addresses lists the peer addresses of all nodes known to this node.
@@ -85,9 +85,9 @@ type NodeStatus struct {
 	unproven bool
 }
 
-// Seats contains the incarnation of a data directory, and the incarnations of the voters in its configuration.
-type Seats struct {
-	Own     core.Inc           `json:"own"`
+// Incarnations contains the incarnation of a data directory, and the incarnations of the voters in its configuration.
+type Incarnations struct {
+	Local   core.Inc           `json:"local"`
 	Voters  []core.Inc         `json:"voters"`
 	Version core.ConfigVersion `json:"version"`
 }
@@ -144,11 +144,11 @@ func (s *NodeStatus) readElection(raw []byte) error {
 	if hs.Stale {
 		s.Problems = append(s.Problems, "other nodes have shown that the directory is a stale copy")
 	}
-	s.Seats = Seats{Own: hs.Inc, Version: hs.Cfg.Version}
+	s.Incarnations = Incarnations{Local: hs.Inc, Version: hs.Cfg.Version}
 	for _, m := range hs.Cfg.Members {
 		if m.Voter {
 			s.Voters = append(s.Voters, string(m.ID))
-			s.Seats.Voters = append(s.Seats.Voters, m.Inc)
+			s.Incarnations.Voters = append(s.Incarnations.Voters, m.Inc)
 		}
 	}
 	s.Members = cluster.PeersOf(hs.Cfg, nil)

@@ -142,7 +142,7 @@ func (a *Agent) refuseLiving(replies []Reply, o *Options) error {
 		case s != nil && majority(clusters[s.Cluster], mayVote):
 			return fmt.Errorf("%w: %.64q at %s belongs to a cluster in which a majority of the voters is running, so "+
 				"it can elect a leader without this node: run `status` there", ErrRefused, s.ID, r.Addr)
-		case s != nil || !r.Listens || o.Force.Listener:
+		case s != nil || !r.Listening || o.Force.Listener:
 		case r.brief == nil:
 			return fmt.Errorf("%w: something listens at %s but does not respond (%s): it may be a paused node; stop "+
 				"it, or use `--force listener` if it is not a node of this chain", ErrRefused, r.Addr, r.Error)

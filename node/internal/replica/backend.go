@@ -104,7 +104,7 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 	case r.halted.Load() != nil:
 		return append(problems, otherHistory(err))
 	case r.stuck(now) && time.Since(v.at) <= readyAge && !r.contradicted():
-		p := health.NewProblem(api.ReasonStuck, "cannot fetch block %d from %s", r.awaited,
+		p := health.NewProblem(api.ReasonSyncStalled, "cannot fetch block %d from %s", r.awaited,
 			r.describeRoute(r.cfg.Sync.Sources))
 		p.Next = "Read the source node's log, and check sync.sources in this replica's config."
 		return append(problems, p)
@@ -112,14 +112,14 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 	case err == nil, time.Since(v.at) <= readyAge && (v.Leader == "" || r.base.MissingCode() != nil):
 		return problems
 	case time.Since(v.at) > readyAge && refusal != nil:
-		p := health.NewProblem(api.ReasonCutOff, "the processors refuse this replica: %s", refusal.Message)
+		p := health.NewProblem(api.ReasonIsolated, "the processors refuse this replica: %s", refusal.Message)
 		if r.cfg.Token == "" {
-			p = health.NewProblem(api.ReasonCutOff, "the processors require a token, but this replica has none")
+			p = health.NewProblem(api.ReasonIsolated, "the processors require a token, but this replica has none")
 		}
 		p.Next = "Set the replica's keys.token to a token with the submit, read and monitor scopes. See ACCESS.md."
 		return append(problems, p)
 	case time.Since(v.at) > readyAge:
-		return append(problems, health.NewProblem(api.ReasonCutOff, "no processor responds at %s",
+		return append(problems, health.NewProblem(api.ReasonIsolated, "no processor responds at %s",
 			r.describeRoute(r.cfg.Upstream)))
 	case r.contradicted():
 		return append(problems, otherHistory(err))
@@ -129,7 +129,7 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 }
 
 func otherHistory(err error) api.Problem {
-	p := health.NewProblem(api.ReasonOtherChain, "%v", err)
+	p := health.NewProblem(api.ReasonChainMismatch, "%v", err)
 	p.Next = "Keep the data directory of this replica: it may be the last copy of its blocks. See RECOVERY.md."
 	return p
 }
@@ -217,8 +217,8 @@ func (r *Replica) Cluster() api.Cluster {
 	}
 	out.Members = make([]api.ClusterMember, len(v.Members))
 	for i, m := range v.Members {
-		if m.HeardMs >= 0 {
-			m.HeardMs += age.Milliseconds()
+		if m.ReportAgeMs >= 0 {
+			m.ReportAgeMs += age.Milliseconds()
 		}
 		m.Alive = m.Alive && age <= readyAge
 		out.Members[i] = m

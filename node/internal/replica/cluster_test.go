@@ -381,7 +381,7 @@ func TestStuck(t *testing.T) {
 		r := w.start(cfg)
 		w.pay()
 		w.until("the problem", func() bool {
-			_, found := health.Find(r.Status().Problems, api.ReasonStuck)
+			_, found := health.Find(r.Status().Problems, api.ReasonSyncStalled)
 			return found
 		})
 	})
@@ -391,7 +391,7 @@ func TestProcessorsShowAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, 1)
 		cfg := w.config("replica1")
-		cfg.Limits.FreeBytes = 1 << 50
+		cfg.Limits.MinFreeBytes = 1 << 50
 		w.start(cfg)
 		w.until("the problem", func() bool {
 			s, _ := w.Client().Status(t.Context())

@@ -142,7 +142,7 @@ func (r *Replica) makeParts() (err error) {
 	r.index.leader = r
 	r.disk = cluster.NewHealth(cluster.HealthConfig{
 		Disk: cmp.Or(cfg.Machine.Disk, blockstore.Disk()), DataDir: cfg.DataDir, Store: b.Store,
-		FreeBytes: uint64(cfg.Limits.FreeBytes),
+		FreeBytes: uint64(cfg.Limits.MinFreeBytes),
 	}, nil)
 	others := (*processors)(r)
 	return b.Connect(f.chain.Final(), base.Role{

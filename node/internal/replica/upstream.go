@@ -189,7 +189,7 @@ func (r *Replica) viewed(v *view) {
 	for _, m := range v.Members {
 		r.base.Leaders.SetReason(core.Term(m.Term), m.LeaderReason)
 	}
-	if _, cutOff := health.Find(r.base.Monitor.Problems(), api.ReasonCutOff); cutOff {
+	if _, cutOff := health.Find(r.base.Monitor.Problems(), api.ReasonIsolated); cutOff {
 		r.base.Monitor.CheckNow()
 	}
 	if r.watchers.Active() {

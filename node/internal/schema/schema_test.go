@@ -82,7 +82,7 @@ func TestTypeScript(t *testing.T) {
 	text = strings.Join(strings.Fields(text), " ")
 	for _, want := range []string{
 		`"pay.all": { /** the receivers */ to: PublicKey[]; count?: baton.Int; }; raw: { [key: string]: unknown };`,
-		`tree: { args: Record<never, never>; answer: Tree | null; };`,
+		`tree: { args: Record<never, never>; result: Tree | null; };`,
 		`noted: Record2;`, `export type Record2 = { N: number; };`,
 		`export type PageTree = { items: (Tree | null)[] | null; };`,
 		`export type Tree = { deep: boolean; maybe?: number; /** a * / b */ name: string; quoted: string; ` +

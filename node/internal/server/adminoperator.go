@@ -57,12 +57,13 @@ func (a *Admin) postPause(w http.ResponseWriter, r *http.Request) error {
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
-	if req.ForMs < 0 || req.ForMs > api.MaxPause.Milliseconds() {
-		return api.Malformed(fmt.Sprintf("for_ms is %d: must be 0 to %d", req.ForMs, api.MaxPause.Milliseconds()))
+	if req.DurationMs < 0 || req.DurationMs > api.MaxPause.Milliseconds() {
+		return api.Malformed(fmt.Sprintf("duration_ms is %d: must be 0 to %d",
+			req.DurationMs, api.MaxPause.Milliseconds()))
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
 	defer cancel()
-	paused, err := o.Pause(ctx, time.Duration(req.ForMs)*time.Millisecond)
+	paused, err := o.Pause(ctx, time.Duration(req.DurationMs)*time.Millisecond)
 	return a.router.reply(w, paused, err)
 }
 

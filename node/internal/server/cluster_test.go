@@ -36,7 +36,7 @@ func TestClusterAndLeaders(t *testing.T) {
 	}
 	b.cluster = api.Cluster{Node: "node1", Leader: "node2", Term: 3, LeaseFullMs: 293, Members: []api.ClusterMember{
 		{
-			ID: "node2", Voter: true, Alive: true, HeardMs: 40, RTTMicros: 600, Lag: 2,
+			ID: "node2", Voter: true, Alive: true, ReportAgeMs: 40, RTTMicros: 600, Lag: 2,
 			NodeReport: api.NodeReport{State: api.StateLeader, LeaseMs: 200},
 		},
 	}}

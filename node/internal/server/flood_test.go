@@ -110,7 +110,7 @@ func (a attack) begin(t *testing.T, base string) {
 
 // small lowers the server's limits, so that a few clients are enough to reach them.
 func small(c *server.Config) {
-	c.Connections, c.OpenRequests, c.OpenReads, c.EventStreams = 24, 8, 8, 8
+	c.Connections, c.ConcurrentSubmits, c.ConcurrentReads, c.EventStreams = 24, 8, 8, 8
 	c.HeldBytes = 4 << 20
 	c.HeaderTimeout, c.BodyTimeout, c.WriteTimeout, c.IdleTimeout = time.Minute, time.Minute, time.Minute, time.Minute
 }
@@ -151,7 +151,7 @@ func TestGiveWayIsAnswered(t *testing.T) {
 			<-ctx.Done()
 			return api.Receipt{}, ctx.Err()
 		}
-		base := serve(t, b, func(c *server.Config) { c.OpenRequests = 2 })
+		base := serve(t, b, func(c *server.Config) { c.ConcurrentSubmits = 2 })
 		first := flood(t, base, 1, c.request, c.begins)[0]
 		if c.begins == "" {
 			wait(t, entered)
@@ -179,7 +179,7 @@ func TestSlowReadersHoldLittle(t *testing.T) {
 			}}}
 			base := serve(t, b, func(c *server.Config) {
 				small(c)
-				c.Connections, c.OpenReads, c.EventStreams = 200, 100, 100
+				c.Connections, c.ConcurrentReads, c.EventStreams = 200, 100, 100
 			})
 			flood(t, base, 50, "GET "+path+" HTTP/1.1\r\nHost: localhost\r\n\r\n", "HTTP/1.1 ")
 			held := heldBytes(t, base)

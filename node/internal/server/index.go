@@ -253,7 +253,7 @@ func serveIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
 const (
 	// headerPassedOn marks a request that another node has forwarded. Its value is the genesis hash of the forwarding
 	// node's chain.
-	headerPassedOn = "Baton-Passed-On"
+	headerPassedOn = "Baton-Forwarded"
 	// askTimeout is the timeout for a request to one indexer, and maxIndexAnswer is the maximum size of its response
 	// in bytes.
 	askTimeout     = 4 * time.Second

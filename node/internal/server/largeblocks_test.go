@@ -49,7 +49,7 @@ func TestUnreadBlocksCostNothing(t *testing.T) {
 	before := liveBytes()
 	var slow []*http.Response
 	for h := 1; h <= readers; h++ {
-		conn := dial(t, base) // same address as wantServed; more readers than OpenReads
+		conn := dial(t, base) // same address as wantServed; more readers than ConcurrentReads
 		writeRaw(t, conn, "GET /v1/blocks/%d HTTP/1.1\r\nHost: localhost\r\n\r\n", h)
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil) //nolint:bodyclose // read closes it
 		if err != nil || resp.StatusCode != http.StatusOK {

@@ -86,7 +86,7 @@ func TestListIsRefusedAsAWhole(t *testing.T) {
 
 func TestListCountsAsManyRequests(t *testing.T) {
 	want := []int{200, 200, 200, 429, 429}
-	url := serve(t, newBackend(0), func(c *server.Config) { c.OpenRequests = 3 }) + "/v1/transactions"
+	url := serve(t, newBackend(0), func(c *server.Config) { c.ConcurrentSubmits = 3 }) + "/v1/transactions"
 	if got := statuses(t, do(t, "POST", url, listOf(t, 5))); !slices.Equal(got, want) {
 		t.Errorf("open requests: %v", got)
 	}

@@ -89,7 +89,7 @@ func TestPanic(t *testing.T) {
 	}
 	var logged syncBuffer
 	cfg := defaultConfig()
-	cfg.Listen, cfg.OpenReads = "127.0.0.1:0", 1
+	cfg.Listen, cfg.ConcurrentReads = "127.0.0.1:0", 1
 	s, err := server.New(cfg, b, fakeParser{}, zerolog.New(&logged))
 	if err != nil {
 		t.Fatal(err)

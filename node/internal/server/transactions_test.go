@@ -229,7 +229,7 @@ func TestSlowBody(t *testing.T) {
 func TestSubmitOverloaded(t *testing.T) {
 	b := newBackend(0)
 	entered, leave := b.gate()
-	base := serve(t, b, func(c *server.Config) { c.OpenRequests = 2 })
+	base := serve(t, b, func(c *server.Config) { c.ConcurrentSubmits = 2 })
 	body := requestOf(t, block.SignTx(userKey, []byte("{}")))
 	var wg sync.WaitGroup
 	for range 2 {

@@ -44,7 +44,7 @@ func (p *testCluster) replaceNodeKey(m *machine) (old node.Config) {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	m.config.ProcessorKey, m.config.ProcessorKeyFrom = ring.Present()
+	m.config.ProcessorKey, m.config.ProcessorKeyFrom = ring.Current()
 	req := m.addRequest()
 	req.Force = true
 	p.await("the leader admits the new key", func() bool { return p.changeMember(req) == nil })
@@ -237,7 +237,7 @@ func attackerMeetsRestoredNode(p *testCluster, a, b, c *machine) {
 	}
 	lose(a, c)
 	backup := *b.config
-	backup.ProcessorKey, backup.ProcessorKeyFrom = ring.Present()
+	backup.ProcessorKey, backup.ProcessorKeyFrom = ring.Current()
 	p.restoreFiles(b, backup)
 	b.start()
 	if p.getsKey(stolen, c, b) {

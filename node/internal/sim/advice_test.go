@@ -103,7 +103,7 @@ func troublesOfMembers() []trouble {
 			func(p *testCluster, on []*machine) { p.rotateUntilDone(on[0], true, false) },
 		},
 		{
-			api.ReasonOtherChain, "install the correct file, run `baton reinit`",
+			api.ReasonChainMismatch, "install the correct file, run `baton reinit`",
 			[]extent{oneNode},
 			each(func(p *testCluster, m *machine) {
 				other := *p.genesis
@@ -208,13 +208,13 @@ func troublesOfNetworks() []trouble {
 			restartWith(func(m *machine) { m.config.LeadLast = true }),
 		},
 		{
-			api.ReasonCutOff, "the network to them",
+			api.ReasonIsolated, "the network to them",
 			[]extent{oneReplica},
 			each(func(p *testCluster, m *machine) { p.isolate(m, true) }),
 			each(func(p *testCluster, m *machine) { p.isolate(m, false) }),
 		},
 		{
-			api.ReasonStuck, "check sync.sources",
+			api.ReasonSyncStalled, "check sync.sources",
 			[]extent{oneReplica},
 			each(func(p *testCluster, m *machine) {
 				closeSources(syncPort)(p, m)
@@ -272,7 +272,7 @@ func troublesOfPrograms() []trouble {
 			func(p *testCluster, on []*machine) { restartWith(func(m *machine) { m.install(p.version(1)) })(p, on) },
 		},
 		{
-			api.ReasonOtherProgram, "Install the same binary everywhere", both,
+			api.ReasonBinaryMismatch, "Install the same binary everywhere", both,
 			restartWith(func(m *machine) { m.setMessage("only_on_"+m.id, "") }),
 			restartWith(func(m *machine) { m.apps = []chain.App{newApp(1)} }),
 		},
@@ -295,7 +295,7 @@ func troublesOfPrograms() []trouble {
 			fixNondeterminism,
 		},
 		{
-			api.ReasonStalled, "Start the unresponsive nodes: a majority that excludes",
+			api.ReasonCommitStalled, "Start the unresponsive nodes: a majority that excludes",
 			[]extent{oneNode},
 			stallOnInheritedBlock,
 			func(p *testCluster, on []*machine) {
@@ -305,7 +305,7 @@ func troublesOfPrograms() []trouble {
 			},
 		},
 		{
-			api.ReasonStalled, "run `baton recover start` on",
+			api.ReasonCommitStalled, "run `baton recover start` on",
 			[]extent{oneNode},
 			stallOnInheritedBlock,
 			func(p *testCluster, on []*machine) {
@@ -388,7 +388,7 @@ func restartWith(change func(*machine)) func(*testCluster, []*machine) {
 func (m *machine) mayStop() error {
 	for _, a := range m.node().Inspect(context.Background(), api.TopicCluster) {
 		var c api.Cluster
-		if a.ID == m.id && json.Unmarshal(a.Answer, &c) == nil {
+		if a.ID == m.id && json.Unmarshal(a.Result, &c) == nil {
 			return health.MayStop(&c, m.id)
 		}
 	}
@@ -474,14 +474,14 @@ func (p *testCluster) followAdvice(tr trouble, on []*machine) {
 func TestEveryAdviceIsFollowed(t *testing.T) {
 	exceptions := []api.Reason{
 		// These faults need more than this simulator provides, so the tests of the commands and the modules cover them.
-		api.ReasonLargePackets, api.ReasonOtherCluster, api.ReasonDamaged, api.ReasonHandler, api.ReasonScheduled,
+		api.ReasonLargePackets, api.ReasonClusterMismatch, api.ReasonCorrupt, api.ReasonHandler, api.ReasonScheduled,
 		api.ReasonCrashed, api.ReasonKilled, api.ReasonQuery, api.ReasonIndex, api.ReasonWebhook, api.ReasonCertificate,
 		api.ReasonBackup,
 		// The upgrade tests in node/apptest follow this advice.
 		api.ReasonMigration, api.ReasonUpgrade,
 		// For these reasons, the advice is only to look somewhere, to wait, or to do what the service manager does
 		// anyway.
-		api.ReasonFrozen, api.ReasonNoLeader, api.ReasonBehind, api.ReasonIndexBehind, api.ReasonBridge,
+		api.ReasonUnresponsive, api.ReasonNoLeader, api.ReasonBehind, api.ReasonIndexBehind, api.ReasonBridge,
 	}
 	for _, reason := range health.Reasons() {
 		followed := slices.ContainsFunc(troubles(), func(tr trouble) bool { return tr.reason == reason })

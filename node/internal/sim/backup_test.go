@@ -44,7 +44,7 @@ func TestSnapshotsLeaveNoGapInBackups(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			return res.Newest
+			return res.Latest
 		}
 		saved := backUp(p.leader()).Height
 		d.mark(400) // more than the last backfill batch may fetch beyond the retention period
@@ -87,7 +87,7 @@ func TestPruningWaitsForBackups(t *testing.T) {
 		d.expireBlocks()
 		p.restart(saved)
 		p.await("the node prunes what is saved", func() bool {
-			return saved.node() != nil && saved.node().Status().Base == res.Newest.Height+1
+			return saved.node() != nil && saved.node().Status().Base == res.Latest.Height+1
 		})
 		unsaved := p.without(saved)[0]
 		if base := unsaved.node().Status().Base; base > 1 {
@@ -95,10 +95,10 @@ func TestPruningWaitsForBackups(t *testing.T) {
 		}
 
 		p.shutDown(unsaved)
-		unsaved.config.Limits.FreeBytes = 1 << 50
+		unsaved.config.Limits.MinFreeBytes = 1 << 50
 		unsaved.start()
 		p.await("a node whose disk is full prunes", func() bool {
-			return unsaved.node() != nil && unsaved.node().Status().Base > res.Newest.Height+1
+			return unsaved.node() != nil && unsaved.node().Status().Base > res.Latest.Height+1
 		})
 		if base := unsaved.node().Status().Base; base > expired {
 			p.problem("%s has pruned up to %d, but only the blocks up to %d have expired", unsaved.id, base, expired)

@@ -103,7 +103,7 @@ func (c *cluster) shareValidKey(members []*machine) {
 	differs := func(m *machine) bool { return !m.config.ProcessorKey.Equal(members[0].config.ProcessorKey) }
 	if revoked(best) > 0 || slices.ContainsFunc(members, differs) {
 		for _, m := range members {
-			m.config.ProcessorKey, m.config.ProcessorKeyFrom = best.Present()
+			m.config.ProcessorKey, m.config.ProcessorKeyFrom = best.Current()
 		}
 	}
 }

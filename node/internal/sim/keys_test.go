@@ -190,7 +190,7 @@ func attackerHaltsNewNode(p *testCluster, a, b, c *machine) {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()
+	c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Current()
 	p.restart(c)
 	p.isolate(c, false)
 	if p.until(10*time.Second, func() bool { return a.haltReason()+b.haltReason() != "" }) {

@@ -86,7 +86,7 @@ func bothSitesUseTheRootKey(p *testCluster, a, b, c *machine) {
 	if !p.cluster.await("I10: the cluster with the earlier grant halts", func() bool { return allHalted(old) }) {
 		return
 	}
-	p.await("the other one raises an alarm", func() bool { return c.reports(api.ReasonOtherCluster) })
+	p.await("the other one raises an alarm", func() bool { return c.reports(api.ReasonClusterMismatch) })
 	p.pay(c, 1)
 	p.nonce--
 
@@ -102,7 +102,7 @@ func bothSitesUseTheRootKey(p *testCluster, a, b, c *machine) {
 	p.rotate(a, true, true)
 	c.start()
 	p.await("the root key has decided", func() bool {
-		return c.haltReason() != "" && a.reports(api.ReasonOtherCluster)
+		return c.haltReason() != "" && a.reports(api.ReasonClusterMismatch)
 	})
 	p.pay(a, 1)
 }
@@ -118,11 +118,11 @@ func TestClustersWithoutACommonKey(t *testing.T) {
 		if err := errors.Join(err, c.disk.Remove(file.Path())); err != nil {
 			p.t.Fatal(err)
 		}
-		c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()
+		c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Current()
 		p.isolate(c, false)
 		c.start()
 		p.await("the old cluster halts", func() bool { return allHalted([]*machine{a, b}) })
-		p.await("the new one raises an alarm", func() bool { return c.reports(api.ReasonOtherCluster) })
+		p.await("the new one raises an alarm", func() bool { return c.reports(api.ReasonClusterMismatch) })
 	})
 }
 
@@ -139,7 +139,7 @@ func TestNewMachinesRecognizeTheOldCluster(t *testing.T) {
 		}
 		first := block.KeyOf(b.config.ProcessorKey)
 		b.wipe()
-		b.config.ProcessorKey, b.config.ProcessorKeyFrom = ring.Present()
+		b.config.ProcessorKey, b.config.ProcessorKeyFrom = ring.Current()
 		p.add(b)
 		b.start()
 		p.await("the new machine has the key of the old cluster", func() bool {

@@ -166,7 +166,7 @@ func (c *cluster) replaceKey(m *machine) {
 	if ring, err := other.ring(); err != nil {
 		c.problem("read the keys of %s: %v", other.id, err)
 	} else {
-		files.ProcessorKey, files.ProcessorKeyFrom = ring.Present()
+		files.ProcessorKey, files.ProcessorKeyFrom = ring.Current()
 	}
 	*m.config = files
 	c.admit(m)
@@ -321,7 +321,7 @@ func (c *cluster) switchSite(f *Fault, m, _ *machine) {
 	first := c.machines
 	files := m.oldFiles(d.rng)
 	if ring, err := m.ring(); err == nil && d.rng.IntN(2) == 0 {
-		files.ProcessorKey, files.ProcessorKeyFrom = ring.Present()
+		files.ProcessorKey, files.ProcessorKeyFrom = ring.Current()
 	}
 	var export bytes.Buffer
 	if d.rng.IntN(2) == 0 { // stop the load first, so that the export contains every block

@@ -101,7 +101,7 @@ func (p *testCluster) heal() {
 // installs returns how many snapshots a node has installed.
 func (p *testCluster) installs(m *machine) float64 {
 	p.t.Helper()
-	return m.counter(p.t, "baton_sync_states_total")
+	return m.counter(p.t, "baton_sync_snapshots_total")
 }
 
 // counter returns the value of a metric without labels.

@@ -176,9 +176,9 @@ func (d *disaster) saveState() {
 			return false
 		}
 		res, err := l.backUp(d.store)
-		if n := l.node(); err == nil && n != nil && res.Newest.Height > 0 {
-			if final, err := n.Final(context.Background(), res.Newest.Height); err == nil {
-				d.saved = recovery.Ref{Height: res.Newest.Height, Hash: final.Block.Hash()}
+		if n := l.node(); err == nil && n != nil && res.Latest.Height > 0 {
+			if final, err := n.Final(context.Background(), res.Latest.Height); err == nil {
+				d.saved = recovery.Ref{Height: res.Latest.Height, Hash: final.Block.Hash()}
 			}
 		}
 		return err == nil

@@ -420,7 +420,7 @@ func oldMachinesReturn(p *testCluster, a, b, c *machine) {
 	halts(c)
 	p.isolate(c, false)
 	// including the key rotation
-	if f := c.show().Forks; len(f) != 1 || f[0].Common != 3 || len(f[0].Own.Transactions) != 2 ||
+	if f := c.show().Forks; len(f) != 1 || f[0].Common != 3 || len(f[0].Local.Transactions) != 2 ||
 		len(f[0].Other.Transactions) != 2 {
 		p.t.Errorf("the histories are %+v", f)
 	}

@@ -163,7 +163,7 @@ func TestEmptyNodeWithARevokedKeyAnswers(t *testing.T) {
 		}
 		lose(c)
 		c.wipe()
-		c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()
+		c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Current()
 		a.kill(false)
 		c.start()
 		p.await("the node has the revoked key", func() bool {
@@ -188,7 +188,7 @@ func TestEmptyNodeMissesNoKey(t *testing.T) {
 		}
 		lose(a, b, c)
 		c.wipe()
-		c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Present()
+		c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Current()
 		p.answering(c)
 		if p.until(5*time.Second, func() bool { return c.has(api.ReasonProcessorKey) }) {
 			p.problem("the node reports: %s", c.node().Status().Health)
@@ -309,7 +309,7 @@ func TestSurvivorMissedARootRotation(t *testing.T) {
 			p.t.Fatal(err)
 		}
 		added := p.newProcessor(*a.config)
-		added.config.ProcessorKey, added.config.ProcessorKeyFrom = ring.Present()
+		added.config.ProcessorKey, added.config.ProcessorKeyFrom = ring.Current()
 		p.machines = append(p.machines, added)
 		*added.config = layout(*added.config, added.addr, p.machines)
 		p.setRoutes()

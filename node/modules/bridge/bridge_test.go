@@ -66,7 +66,7 @@ func TestUnknownOutcomeAdvice(t *testing.T) {
 		"is unknown", "repeat the same command")
 	file := d.change("--deposits", "closed")
 	clitest.MustHave(t, unknown(append(d.rotate(file), "--api", url, "--sender", d.payer)...),
-		"is unknown", "repeat the same command", "--changed "+file)
+		"is unknown", "repeat the same command", "--last-change "+file)
 }
 
 func TestAssetFlags(t *testing.T) {

@@ -119,7 +119,7 @@ type changeFlags struct {
 func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 	var c changeFlags
 	cmd := &cobra.Command{
-		Use:   "change --genesis FILE [--changed FILE] --rpc URL --out FILE [--keys FILE] [--name NAME] [SETTINGS]",
+		Use:   "change --genesis FILE [--last-change FILE] --rpc URL --out FILE [--keys FILE] [--name NAME] [SETTINGS]",
 		Short: "Prepare a change of keys or settings, or add a token or bridge", Args: cobra.NoArgs,
 		Long: "Write a change file that contains all keys and settings, to be signed and applied with\n" +
 			"`bridge rotate`. No running node is required. --keys replaces the keys of all bridges, and takes\n" +
@@ -130,7 +130,7 @@ func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 			"used to cancel a pending change.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if _, err := os.Stat(c.out); err == nil { // check this before spending gas on a deployment
-				return fmt.Errorf("--out: %s exists, and may be needed for --changed: choose another file", c.out)
+				return fmt.Errorf("--out: %s exists, and may be needed for --last-change: choose another file", c.out)
 			}
 			f, err := c.prepare(cmd, p)
 			if err == nil {
@@ -200,7 +200,7 @@ func (c *changeFlags) checkPresent(ctx context.Context, g *chain.Genesis, f *set
 	keys, err := external.Keys(ctx)
 	if err == nil && keys.Hash != f.hash(i) {
 		return errors.New("the contract's keys or settings differ from your files: " +
-			"pass the latest installed change file with --changed")
+			"pass the latest installed change file with --last-change")
 	}
 	return err
 }

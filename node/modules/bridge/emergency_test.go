@@ -124,9 +124,9 @@ func TestBridgeChange(t *testing.T) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	clitest.MustHave(t, good(t, d.rotate(file)...), "installed as version 2")
-	fails("pass the latest installed change file with --changed", "--pay-gas", "5")
+	fails("pass the latest installed change file with --last-change", "--pay-gas", "5")
 
-	added := d.change("--changed", file, "--name", "next", "--payer", d.payer,
+	added := d.change("--last-change", file, "--name", "next", "--payer", d.payer,
 		"--asset", "ETH2=native", "--min-withdraw", "ETH2=9", "--fee", "ETH2=1", "--limit", "ETH2=none")
 	forged, err := readSetsFile("--sets", added, d.g)
 	noError(t, err)

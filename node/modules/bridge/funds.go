@@ -99,7 +99,7 @@ func confirmToken(files *settingsFlags, b *api.Bridge, asset string, token ethsi
 	same := func(a ledger.Asset) bool { return a.Asset == asset && a.Token == token }
 	if own.ChainID != b.ChainID || own.Contract.String() != b.Contract || !slices.ContainsFunc(own.Assets, same) {
 		return fmt.Errorf("the node reports contract %q on chain %d with token %s, which does not match --genesis; "+
-			"nothing was sent (if the bridge has been changed, add --changed)", b.Contract, b.ChainID, token)
+			"nothing was sent (if the bridge has been changed, add --last-change)", b.Contract, b.ChainID, token)
 	}
 	return nil
 }

@@ -18,15 +18,15 @@ import (
 
 // resolveFlags holds the flags of `bridge resolve`.
 type resolveFlags struct {
-	to        externalFlags
-	key, burn string
-	earlier   uint64
+	to               externalFlags
+	key, burn        string
+	priorResolutions uint64
 }
 
 func newBridgeResolveCmd(p *command.Program) *cobra.Command {
 	var r resolveFlags
 	cmd := &cobra.Command{
-		Use:   "resolve --api URL --rpc URL --key FILE [--burn FILE] [--earlier N]",
+		Use:   "resolve --api URL --rpc URL --key FILE [--burn FILE] [--prior-resolutions N]",
 		Short: "Vote to drop forged bridge events or burn unbacked funds", Args: cobra.NoArgs,
 		Long: "Vote to repair a bridge. If the chain has executed an event that the contract never emitted, the\n" +
 			"vote drops that event and all later ones, and the listeners then attest the real events. Amounts\n" +
@@ -36,7 +36,7 @@ func newBridgeResolveCmd(p *command.Program) *cobra.Command {
 			`  {"burn":[{"account":"<64 hex>","asset":"ETH","amount":"5"},` + "\n" +
 			`           {"withdrawal":7,"asset":"ETH","amount":"9"}]}` +
 			"\n\nAll three groups must cast the same vote, and each member should use its own node and provider.\n" +
-			"A vote also accepts all earlier resolutions, so take their number (--earlier) from your own\n" +
+			"A vote also accepts all earlier resolutions, so take their number (--prior-resolutions) from your own\n" +
 			"records. Compromised processors and one other group could have replaced the third group on the\n" +
 			"chain, and passed a resolution without you.\n\n" + groupsLong,
 		RunE: func(cmd *cobra.Command, _ []string) error { return r.vote(cmd, p) },
@@ -44,7 +44,8 @@ func newBridgeResolveCmd(p *command.Program) *cobra.Command {
 	r.to.add(cmd, p)
 	flagset.AddKey(cmd, &r.key)
 	cmd.Flags().StringVar(&r.burn, "burn", "", "file with the amounts to burn")
-	cmd.Flags().Uint64Var(&r.earlier, "earlier", 0, "number of earlier resolutions, from your own records")
+	cmd.Flags().Uint64Var(&r.priorResolutions, "prior-resolutions", 0,
+		"number of earlier resolutions, from your own records")
 	return cmd
 }
 
@@ -70,11 +71,12 @@ func (r *resolveFlags) vote(cmd *cobra.Command, p *command.Program) error {
 	}
 	defer done()
 	// A vote implicitly accepts all earlier resolutions, so the voter must know about each of them (PROTOCOL B23).
-	if n := c.bridge.Resolutions; n != r.earlier {
-		return fmt.Errorf("--earlier is %d, but the chain's resolution count is %d; a vote accepts all earlier "+
-			"resolutions, so if any of them is not yours, do not vote and see BRIDGE.md", r.earlier, n)
+	if n := c.bridge.Resolutions; n != r.priorResolutions {
+		return fmt.Errorf("--prior-resolutions is %d, but the chain's resolution count is %d; a vote accepts all "+
+			"earlier resolutions, so if any of them is not yours, do not vote and see BRIDGE.md",
+			r.priorResolutions, n)
 	}
-	m := ledger.ResolveMessage{Bridge: c.bridge.Name, Resolutions: r.earlier, Burn: list.Burn}
+	m := ledger.ResolveMessage{Bridge: c.bridge.Name, Resolutions: r.priorResolutions, Burn: list.Burn}
 	if m.From, m.History, err = c.firstDifference(ctx); err != nil {
 		return err
 	}
@@ -87,8 +89,8 @@ func (r *resolveFlags) vote(cmd *cobra.Command, p *command.Program) error {
 	}
 	receipt, err := c.chain.NewSender(voter).Send(ctx, text)
 	if errors.Is(err, client.ErrUnknownOutcome) {
-		return fmt.Errorf("vote: %w; repeat the same command, with the same --earlier: a vote never counts twice, "+
-			`and "nothing new" means that the chain has recorded yours`, err)
+		return fmt.Errorf("vote: %w; repeat the same command, with the same --prior-resolutions: a vote never counts "+
+			`twice, and "nothing new" means that the chain has recorded yours`, err)
 	}
 	if err != nil {
 		return fmt.Errorf("vote: %w", err)
@@ -103,7 +105,7 @@ func (r *resolveFlags) vote(cmd *cobra.Command, p *command.Program) error {
 	if m.From > 0 {
 		dropped = fmt.Sprintf("event %d and all later events", m.From)
 	}
-	return output.Text(cmd, "resolution %d drops %s; entries to burn: %d\n%s\n", r.earlier+1, dropped,
+	return output.Text(cmd, "resolution %d drops %s; entries to burn: %d\n%s\n", r.priorResolutions+1, dropped,
 		len(m.Burn), result)
 }
 

@@ -230,12 +230,12 @@ func (r *rotateFlags) sendToChain(cmd *cobra.Command, p *command.Program, f *set
 	receipt, err := c.NewSender(key).Send(ctx, text)
 	if errors.Is(err, client.ErrUnknownOutcome) {
 		return fmt.Errorf("send the change to the chain: %w; repeat the same command: a change is never applied "+
-			"twice. If the chain already has this version of the keys, use --changed %s from now on", err,
+			"twice. If the chain already has this version of the keys, use --last-change %s from now on", err,
 			shellquote.Word(r.sets))
 	}
 	if err != nil {
 		return fmt.Errorf("send the change to the chain: %w", err)
 	}
-	return output.Text(cmd, "the chain applied the change in block %d: use --changed %s from now on\n", receipt.Height,
-		shellquote.Word(r.sets))
+	return output.Text(cmd, "the chain applied the change in block %d: use --last-change %s from now on\n",
+		receipt.Height, shellquote.Word(r.sets))
 }

@@ -92,7 +92,7 @@ func readSetsFile(flag, path string, g *chain.Genesis) (*setsFile, error) {
 // settingsFlags holds the paths of the operator's own files that describe the current keys and settings. Commands sign
 // only for the contracts listed in these files, never for contracts that a node reports, because the node may be
 // compromised.
-type settingsFlags struct{ genesis, changed string }
+type settingsFlags struct{ genesis, lastChange string }
 
 func (s *settingsFlags) add(cmd *cobra.Command) {
 	flagset.RequireString(cmd, &s.genesis, "genesis", "genesis.json of the chain (required)")
@@ -100,10 +100,10 @@ func (s *settingsFlags) add(cmd *cobra.Command) {
 }
 
 func (s *settingsFlags) addChanged(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&s.changed, "changed", "", "latest change file that has been installed")
+	cmd.Flags().StringVar(&s.lastChange, "last-change", "", "latest change file that has been installed")
 }
 
-// read returns the genesis file and the current keys and settings, which come from --changed if it is set.
+// read returns the genesis file and the current keys and settings, which come from --last-change if it is set.
 func (s *settingsFlags) read() (*chain.Genesis, *setsFile, error) {
 	g, err := loadGenesis(s.genesis)
 	if err != nil {
@@ -112,8 +112,8 @@ func (s *settingsFlags) read() (*chain.Genesis, *setsFile, error) {
 	if len(ledger.Bridges(g)) == 0 {
 		return nil, nil, errNoBridges
 	}
-	if s.changed != "" {
-		f, err := readSetsFile("--changed", s.changed, g)
+	if s.lastChange != "" {
+		f, err := readSetsFile("--last-change", s.lastChange, g)
 		return g, f, err
 	}
 	keys := groupKeys{g.Processor.Bridge, g.Listeners, g.Approvers}
@@ -129,7 +129,8 @@ func (s *settingsFlags) bridge(name string) (*chain.Genesis, *ledger.Config, err
 	}
 	i := f.index(name)
 	if i < 0 {
-		return nil, nil, fmt.Errorf("--name is %q: no such bridge; one added after genesis requires --changed", name)
+		return nil, nil, fmt.Errorf("--name is %q: no such bridge; one added after genesis requires --last-change",
+			name)
 	}
 	return g, &f.Bridges[i], nil
 }

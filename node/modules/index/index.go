@@ -29,7 +29,7 @@ func (Module) Attach(p *command.Program, files *config.Node, n command.Node, log
 	}
 	cfg := index.Config{
 		Database: files.Database, Postgres: postgres.Driver{}, Apps: p.Apps,
-		Logger: log.With().Str("part", "index").Logger(),
+		Logger: log.With().Str("component", "index").Logger(),
 	}
 	if c.HasRole(config.RoleIndexer) {
 		cfg.Writer = c.ID

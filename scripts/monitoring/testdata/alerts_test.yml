@@ -32,7 +32,7 @@ tests:
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonalldown"
   - interval: 1m
     input_series:
-      - {series: 'baton_health{job="baton", instance="a", reason="stalled"}', values: '0x9 1x20'}
+      - {series: 'baton_health{job="baton", instance="a", reason="commit_stalled"}', values: '0x9 1x20'}
     alert_rule_test:
       - {alertname: BatonStalled, eval_time: 5m}
       - alertname: BatonStalled
@@ -49,8 +49,8 @@ tests:
       - {series: 'baton_height{job="baton", instance="a"}', values: '50+1x9 0 0 0 1+1x17'}
       - {series: 'baton_height{job="baton", instance="b"}', values: '50 0x29'}
     alert_rule_test:
-      - {alertname: BatonHeightFell, eval_time: 8m}
-      - alertname: BatonHeightFell
+      - {alertname: BatonHeightDecreased, eval_time: 8m}
+      - alertname: BatonHeightDecreased
         eval_time: 20m
         exp_alerts:
           - exp_labels: {job: baton, severity: critical}
@@ -59,7 +59,7 @@ tests:
               description: >-
                 Final blocks may have been lost. Stop the clients, then start the nodes that still have their data, or
                 follow RECOVERY.md.
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonheightfell"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonheightdecreased"
   - interval: 1m
     input_series:
       - {series: 'baton_halted{job="baton", instance="a"}', values: '_x10 1x20'}
@@ -161,15 +161,15 @@ tests:
       - {series: 'baton_voters{job="baton", instance="a"}', values: '3x30'}
       - {series: 'baton_failures_tolerated{job="baton", instance="a"}', values: '1x9 0x20'}
     alert_rule_test:
-      - {alertname: BatonNoReserve, eval_time: 15m}
-      - alertname: BatonNoReserve
+      - {alertname: BatonNoSpareVoter, eval_time: 15m}
+      - alertname: BatonNoSpareVoter
         eval_time: 22m
         exp_alerts:
           - exp_labels: {job: baton, severity: critical}
             exp_annotations:
               summary: "baton cannot tolerate another voter failure"
               description: "Start the unresponsive machines, or replace them with `baton member replace`."
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnoreserve"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnosparevoter"
   - interval: 1m
     input_series:
       - {series: 'baton_unplanned_elections_won_total{job="baton", instance="a"}', values: '0 1x9 2+1x20'}
@@ -187,15 +187,15 @@ tests:
     input_series:
       - {series: 'baton_disk_free_bytes{job="baton", instance="a"}', values: '1000-1x90'}
     alert_rule_test:
-      - {alertname: BatonDiskFillsUp, eval_time: 30m}
-      - alertname: BatonDiskFillsUp
+      - {alertname: BatonDiskFillingUp, eval_time: 30m}
+      - alertname: BatonDiskFillingUp
         eval_time: 80m
         exp_alerts:
           - exp_labels: {job: baton, instance: a, severity: warning}
             exp_annotations:
               summary: "The disk of a is predicted to fill up within a day"
               description: "Enlarge the disk, or set a shorter retention.period to prune old blocks."
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batondiskfillsup"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batondiskfillingup"
   - interval: 1m
     input_series:
       - {series: 'baton_start_time_seconds{job="baton", instance="a"}', values: '1x9 2+1x20'}
@@ -211,17 +211,17 @@ tests:
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonrestarts"
   - interval: 1m
     input_series:
-      - {series: 'baton_log_lines_lost_total{job="baton", instance="a"}', values: '0x9 7x20'}
+      - {series: 'baton_log_lines_dropped_total{job="baton", instance="a"}', values: '0x9 7x20'}
     alert_rule_test:
-      - {alertname: BatonLogLinesLost, eval_time: 5m}
-      - alertname: BatonLogLinesLost
+      - {alertname: BatonLogLinesDropped, eval_time: 5m}
+      - alertname: BatonLogLinesDropped
         eval_time: 12m
         exp_alerts:
           - exp_labels: {job: baton, instance: a, severity: warning}
             exp_annotations:
               summary: "a has dropped log lines"
               description: "The process that reads the node's log output is too slow, or has exited."
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonloglineslost"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonloglinesdropped"
   - interval: 1m
     input_series:
       - {series: 'baton_backup_timestamp_seconds{job="baton", instance="a"}', values: '0x280'}
@@ -229,36 +229,36 @@ tests:
       - {series: 'baton_backup_configured{job="baton", instance="a"}', values: '0x280'}
       - {series: 'baton_backup_configured{job="baton", instance="b"}', values: '1x280'}
     alert_rule_test:
-      - {alertname: BatonBackupOld, eval_time: 2h}
-      - alertname: BatonBackupOld
+      - {alertname: BatonBackupStale, eval_time: 2h}
+      - alertname: BatonBackupStale
         eval_time: 3h
         exp_alerts:
           - exp_labels: {job: baton, severity: critical}
             exp_annotations:
               summary: "baton has had no successful backup for over an hour"
               description: "Check `journalctl -u baton-backup` on the nodes."
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupold"
-      - {alertname: BatonBackupOld, eval_time: 4h}
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupstale"
+      - {alertname: BatonBackupStale, eval_time: 4h}
   - interval: 1m
     input_series:
       - {series: 'baton_backup_timestamp_seconds{job="baton", instance="a"}', values: '0x180'}
       - {series: 'baton_backup_configured{job="baton", instance="a"}', values: '1x180'}
       - {series: 'baton_height{job="baton", instance="a"}', values: '0x180'}
     alert_rule_test:
-      - {alertname: BatonBackupOld, eval_time: 2h}
+      - {alertname: BatonBackupStale, eval_time: 2h}
   - interval: 1m
     input_series:
       - {series: 'baton_backup_timestamp_seconds{job="baton", instance="a"}', values: '0x180'}
       - {series: 'baton_backup_configured{job="baton", instance="a"}', values: '0x180'}
     alert_rule_test:
-      - alertname: BatonBackupOld
+      - alertname: BatonBackupStale
         eval_time: 2h
         exp_alerts:
           - exp_labels: {job: baton, severity: warning}
             exp_annotations:
               summary: "Backups are not configured for baton"
               description: "Follow BACKUP.md to set up backups."
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupold"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbackupstale"
   - interval: 1m
     input_series:
       - {series: 'baton_health{job="baton", reason="x"}', values: '0x9'}
@@ -309,16 +309,16 @@ tests:
       - {series: 'baton_height{job="baton", instance="b"}', values: '1+1x30'}
       - {series: 'baton_leader_height{job="baton", instance="b"}', values: '500x30'}
     alert_rule_test:
-      - {alertname: BatonHeightFell, eval_time: 20m}
+      - {alertname: BatonHeightDecreased, eval_time: 20m}
   # An alarm and lost log lines before the first scrape.
   - interval: 1m
     input_series:
       - {series: 'baton_alarms_total{job="baton", instance="a", kind="election"}', values: '1x30'}
-      - {series: 'baton_log_lines_lost_total{job="baton", instance="a"}', values: '7x30'}
+      - {series: 'baton_log_lines_dropped_total{job="baton", instance="a"}', values: '7x30'}
       - {series: 'baton_start_time_seconds{job="baton", instance="a"}', values: '0x30'}
     alert_rule_test:
       - {alertname: BatonAlarm, eval_time: 20m}
-      - {alertname: BatonLogLinesLost, eval_time: 20m}
+      - {alertname: BatonLogLinesDropped, eval_time: 20m}
       - alertname: BatonAlarm
         eval_time: 1m
         exp_alerts:
@@ -327,14 +327,14 @@ tests:
               summary: "a has raised an alarm of kind election"
               description: "Check that node's log for errors."
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonalarm"
-      - alertname: BatonLogLinesLost
+      - alertname: BatonLogLinesDropped
         eval_time: 1m
         exp_alerts:
           - exp_labels: {job: baton, instance: a, severity: warning}
             exp_annotations:
               summary: "a has dropped log lines"
               description: "The process that reads the node's log output is too slow, or has exited."
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonloglineslost"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonloglinesdropped"
   # The leader's view counts while it is scraped. The wait continues when only a follower can be scraped.
   - interval: 1m
     input_series:
@@ -344,12 +344,12 @@ tests:
       - {series: 'baton_failures_tolerated{job="baton", instance="b"}', values: '0x14 1x4 0x10'}
       - {series: 'baton_voters{job="baton", instance="b"}', values: '3x30'}
     alert_rule_test:
-      - {alertname: BatonNoReserve, eval_time: 14m}
-      - alertname: BatonNoReserve
+      - {alertname: BatonNoSpareVoter, eval_time: 14m}
+      - alertname: BatonNoSpareVoter
         eval_time: 26m
         exp_alerts:
           - exp_labels: {job: baton, severity: critical}
             exp_annotations:
               summary: "baton cannot tolerate another voter failure"
               description: "Start the unresponsive machines, or replace them with `baton member replace`."
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnoreserve"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnosparevoter"

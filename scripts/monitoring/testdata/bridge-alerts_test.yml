@@ -149,8 +149,8 @@ tests:
       - series: 'baton_bridge_events{job="baton", instance="a", bridge="eth"}'
         values: '3x60'
     alert_rule_test:
-      - {alertname: BatonBridgeDepositsWait, eval_time: 25m}
-      - alertname: BatonBridgeDepositsWait
+      - {alertname: BatonBridgeDepositsDelayed, eval_time: 25m}
+      - alertname: BatonBridgeDepositsDelayed
         eval_time: 35m
         exp_alerts:
           - exp_labels: {job: baton, bridge: eth, severity: warning}
@@ -159,7 +159,7 @@ tests:
               description: >-
                 Too few listeners are working, or the chain has not yet applied a change that was made to the contract.
                 Run `baton bridge status`.
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgedepositswait"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgedepositsdelayed"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_oldest_seconds{job="baton", instance="a", bridge="eth"}'
@@ -167,8 +167,8 @@ tests:
       - series: 'baton_bridge_held_seconds{job="baton", instance="a", bridge="eth"}'
         values: '1x99 0x100'
     alert_rule_test:
-      - {alertname: BatonBridgeWithdrawalsWait, eval_time: 120m}
-      - alertname: BatonBridgeWithdrawalsWait
+      - {alertname: BatonBridgeWithdrawalsDelayed, eval_time: 120m}
+      - alertname: BatonBridgeWithdrawalsDelayed
         eval_time: 135m
         exp_alerts:
           - exp_labels: {job: baton, bridge: eth, severity: warning}
@@ -176,21 +176,21 @@ tests:
               summary: "A withdrawal of eth has been open for more than an hour"
               description: >-
                 If the status page shows it as open, check the approvers. If it is approved, check the submitters.
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalswait"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalsdelayed"
   - interval: 1m
     input_series:
       - series: 'baton_bridge_rpc_errors_total{job="baton", instance="a", bridge="eth"}'
         values: '0 1x19 1+1x40'
     alert_rule_test:
-      - {alertname: BatonBridgeRoleFails, eval_time: 18m}
-      - alertname: BatonBridgeRoleFails
+      - {alertname: BatonBridgeRoleFailing, eval_time: 18m}
+      - alertname: BatonBridgeRoleFailing
         eval_time: 45m
         exp_alerts:
           - exp_labels: {job: baton, bridge: eth, instance: a, severity: warning}
             exp_annotations:
               summary: "a is failing repeatedly on bridge eth"
               description: "Check that node's log. The usual cause is a failing RPC provider."
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgerolefails"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgerolefailing"
   - interval: 1m
     input_series:
       - series: 'baton_submitter_balance_gwei{job="baton", instance="a", bridge="eth"}'
@@ -207,11 +207,11 @@ tests:
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgegaslow"
   - interval: 1m
     input_series:
-      - series: 'baton_bridge_returned_in_a_row{job="baton", instance="a", bridge="eth", asset="T"}'
+      - series: 'baton_bridge_consecutive_returns{job="baton", instance="a", bridge="eth", asset="T"}'
         values: '2x9 3x20'
     alert_rule_test:
-      - {alertname: BatonBridgeWithdrawalsReturn, eval_time: 5m}
-      - alertname: BatonBridgeWithdrawalsReturn
+      - {alertname: BatonBridgeWithdrawalsReturned, eval_time: 5m}
+      - alertname: BatonBridgeWithdrawalsReturned
         eval_time: 12m
         exp_alerts:
           - exp_labels: {job: baton, bridge: eth, asset: T, severity: warning}
@@ -220,7 +220,7 @@ tests:
               description: >-
                 A transfer of this asset may need more gas than pay_gas allows. See "Change keys or settings" in
                 BRIDGE.md.
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalsreturn"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgewithdrawalsreturned"
   - interval: 1m
     input_series:
       - {series: 'baton_bridge_events{job="baton", bridge="x"}', values: '0x9'}
@@ -237,8 +237,8 @@ tests:
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonbridgelabelconflict"
   - interval: 1m
     input_series:
-      - {series: 'baton_bridge_returned_in_a_row{job="baton", asset="x"}', values: '0x9'}
-      - {series: 'baton_bridge_returned_in_a_row{job="baton", asset="y", exported_asset="x"}', values: '_x10 0x9'}
+      - {series: 'baton_bridge_consecutive_returns{job="baton", asset="x"}', values: '0x9'}
+      - {series: 'baton_bridge_consecutive_returns{job="baton", asset="y", exported_asset="x"}', values: '_x10 0x9'}
     alert_rule_test:
       - {alertname: BatonBridgeLabelConflict, eval_time: 5m}
       - alertname: BatonBridgeLabelConflict

@@ -72,15 +72,15 @@ tests:
     input_series:
       - {series: 'baton_validator_requests_total{job="validator", instance="a", chain="hub", result="missed"}', values: '0x9 5+5x30'}
     alert_rule_test:
-      - {alertname: ValidatorMissesVotes, eval_time: 8m}
-      - alertname: ValidatorMissesVotes
+      - {alertname: ValidatorMissingVotes, eval_time: 8m}
+      - alertname: ValidatorMissingVotes
         eval_time: 30m
         exp_alerts:
           - exp_labels: {job: validator, chain: hub, severity: warning}
             exp_annotations:
               summary: "Sign requests for hub are timing out without a quorum"
               description: "Check the network between the signers and the raftify.performance setting."
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatormissesvotes"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatormissingvotes"
   - interval: 1m
     input_series:
       - {series: 'baton_validator_decision_seconds_bucket{job="validator", instance="a", chain="hub", le="0.512"}', values: '0+10x9 90x30'}

@@ -41,8 +41,8 @@ export interface Options extends NodeOptions {
 }
 
 type QueryMethods<A extends Application> = {
-  [P in keyof A['queries']]: A['queries'][P] extends { args: infer Args; answer: infer Answer }
-    ? (...args: Arguments<Args, CallOptions>) => Promise<Answer>
+  [P in keyof A['queries']]: A['queries'][P] extends { args: infer Args; result: infer Result }
+    ? (...args: Arguments<Args, CallOptions>) => Promise<Result>
     : never;
 };
 

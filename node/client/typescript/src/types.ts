@@ -14,7 +14,7 @@ export interface Application {
 /** An application without generated types. */
 export interface Untyped extends Application {
   messages: Record<string, Record<string, unknown>>;
-  queries: Record<string, { args: Record<string, unknown>; answer: unknown }>;
+  queries: Record<string, { args: Record<string, unknown>; result: unknown }>;
   events: Record<string, Record<string, unknown>>;
 }
 

@@ -21,13 +21,13 @@ test('map keys', () => {
 });
 
 const { trust, entries } = parse(read('../../testdata/mapproofs.json'));
-for (const { name, map, key, valid, answer } of entries) {
+for (const { name, map, key, valid, response } of entries) {
   test(`map proofs: ${name}`, async (t) => {
-    t.mock.method(globalThis, 'fetch', async () => new Response(stringify(answer)));
+    t.mock.method(globalThis, 'fetch', async () => new Response(stringify(response)));
     const caught = new AbortController();
     const client = new Client({ nodes: ['http://a'], witnesses: 1, trust, onLie: () => caught.abort() });
     const result = client.mapEntry(map, key, { signal: caught.signal });
-    if (valid) assert.deepEqual((await result).value, answer.value);
+    if (valid) assert.deepEqual((await result).value, response.value);
     else await assert.rejects(result);
     assert.equal(caught.signal.aborted, !valid);
   });

@@ -57,30 +57,30 @@ for (const webCrypto of [true, false]) {
     });
 
     run('accounts', async () => {
-      for (const { name, valid, answer } of vectors.accounts) {
+      for (const { name, valid, response } of vectors.accounts) {
         const verify = async ({ public_key: id, proof }) => {
           const signers = await new Signers(trust).merge(proof.rotations ?? []);
-          checkAccount(answer, decodeAccount(id, await verifyProof(accountKey(id), proof, signers)));
+          checkAccount(response, decodeAccount(id, await verifyProof(accountKey(id), proof, signers)));
         };
-        assert.equal(await succeeds(verify(answer)), valid, name);
+        assert.equal(await succeeds(verify(response)), valid, name);
       }
     });
 
     run('blocks', async () => {
-      for (const { name, valid, answer } of vectors.blocks) {
-        assert.equal(await succeeds(verifyBlock(answer, new Signers(trust))), valid, name);
+      for (const { name, valid, response } of vectors.blocks) {
+        assert.equal(await succeeds(verifyBlock(response, new Signers(trust))), valid, name);
       }
     });
 
     run('rotations', async () => {
-      for (const { name, known, offered, newest } of vectors.rotations) {
+      for (const { name, known, offered, latest } of vectors.rotations) {
         const before = await new Signers(trust).merge(known);
         assert.equal(
           await before.merge(offered).then(
             (s) => s.newest.public_key,
             () => '',
           ),
-          newest,
+          latest,
           name,
         );
       }
@@ -92,7 +92,7 @@ test('events', () => {
   for (const { data, hash } of vectors.events) assert.equal(eventsHash(parseKeepingSource(data)), hash);
 });
 
-test('answers', async (t) => {
+test('responses', async (t) => {
   const server = createServer((request, response) => {
     const [, status, code] = request.url.split('/');
     response.writeHead(Number(status)).end(JSON.stringify({ error: { code: code.slice(1), message: 'm' } }));
@@ -100,7 +100,7 @@ test('answers', async (t) => {
   await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
   t.after(() => server.close());
   const node = (status, code) => `http://127.0.0.1:${server.address().port}/${status}/-${code}`;
-  for (const { status, code, outcome } of vectors.answers) {
+  for (const { status, code, outcome } of vectors.responses) {
     const client = new Client({ nodes: [node(status, code), node(499, 'rejected')], witnesses: 1, hedgeMs: 60_000 });
     const e = await client.submit(vectors.transactions[0].request).catch((e) => e);
     assert.equal(
@@ -121,9 +121,9 @@ test("a rejection carries the application's code", async (t) => {
 });
 
 test('a proof by a replaced key is refused, although it comes first and shows no rotation', async (t) => {
-  const answer = (name) => JSON.stringify(vectors.accounts.find((v) => v.name === name).answer);
-  const honest = answer('a rotated key');
-  t.mock.method(globalThis, 'fetch', async (url) => new Response(url.includes('thief') ? answer('one asset') : honest));
+  const response = (name) => JSON.stringify(vectors.accounts.find((v) => v.name === name).response);
+  const honest = response('a rotated key');
+  t.mock.method(globalThis, 'fetch', async (url) => new Response(url.includes('thief') ? response('one asset') : honest));
   const liars = [];
   const nodes = ['http://thief', 'http://a', 'http://b'];
   await new Client({ nodes, trust, onLie: (lie) => liars.push(lie.node) }).account(JSON.parse(honest).public_key);
@@ -131,15 +131,15 @@ test('a proof by a replaced key is refused, although it comes first and shows no
 });
 
 test('a value has one form', async () => {
-  const { answer } = vectors.blocks[0];
+  const { response } = vectors.blocks[0];
   for (const change of [
     { height: '1' },
-    { time: `${answer.time}` },
+    { time: `${response.time}` },
     { term: [3] },
-    { state_root: answer.state_root.toUpperCase() },
+    { state_root: response.state_root.toUpperCase() },
   ]) {
     assert.equal(
-      await succeeds(verifyBlock({ ...answer, ...change }, new Signers(trust))),
+      await succeeds(verifyBlock({ ...response, ...change }, new Signers(trust))),
       false,
       JSON.stringify(change),
     );

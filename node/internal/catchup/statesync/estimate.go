@@ -46,7 +46,7 @@ func (s *scheduler) chooseMethod(a *attempt, fetched int) (method, error) {
 		m = wholeSubtrees
 	}
 	s.method.Store(int32(m))
-	s.c.cfg.Logger.Info().Float64("changed", missing/all).Bool("whole", m == wholeSubtrees).
+	s.c.cfg.Logger.Info().Float64("changed", missing/all).Bool("whole_subtrees", m == wholeSubtrees).
 		Msg("estimated difference between snapshot and local state")
 	return m, nil
 }

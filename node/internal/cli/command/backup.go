@@ -95,7 +95,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 			"list and the keys that all processors share, but not the node key. Everything is\n" +
 			"encrypted for backup.recipient. The cluster must have a leader.\n\n" +
 			"The store keeps the 12 states with the greatest heights, plus one per hour for the last 24 hours\n" +
-			"and one per day for the last backup.keep days. Blocks are never deleted, and neither is anything\n" +
+			"and one per day for the last backup.keep_days days. Blocks are never deleted, and neither is anything\n" +
 			"saved before a recovery.\n\n" +
 			"baton-backup.timer runs `backup --scheduled` on every node every minute. One node then saves the\n" +
 			"new blocks, even while it exports a state. A state is saved about every five minutes, and after a\n" +
@@ -133,7 +133,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 func backupText(to string, res *backup.Result) string {
 	switch {
 	case res.State != "":
-		return fmt.Sprintf("backed up to %s/%s: %v\n", to, res.State, res.Newest)
+		return fmt.Sprintf("backed up to %s/%s: %v\n", to, res.State, res.Latest)
 	case res.Blocks > 0:
 		return fmt.Sprintf("backed up to %s/%s: %s\n", to, res.Prefix, output.Count(res.Blocks, "block", "blocks"))
 	}
@@ -166,7 +166,7 @@ func (n *backupNode) prepare(job *backup.Job) (err error) {
 		return err
 	}
 	job.Node = n
-	job.KeepDays = section.Keep
+	job.KeepDays = section.KeepDays
 	if job.Recipient, err = age.ParseX25519Recipient(section.Recipient); err != nil {
 		return err
 	}

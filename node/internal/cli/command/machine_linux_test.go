@@ -102,7 +102,7 @@ func TestLogWithoutReader(t *testing.T) {
 	}
 	payAndKill(2)
 	eventually(t, "lost lines are counted", func() bool {
-		return strings.Trim(metric(t, at(host), "baton_log_lines_lost_total"), "0") != ""
+		return strings.Trim(metric(t, at(host), "baton_log_lines_dropped_total"), "0") != ""
 	})
 	if err := errors.Join(node.Process.Signal(syscall.SIGTERM), node.Wait()); err != nil {
 		t.Errorf("the node ended with %v", err)

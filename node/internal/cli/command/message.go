@@ -33,7 +33,7 @@ func newMessageEnableCmd(p *Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "enable TYPE...", Short: "Re-enable disabled message types", Args: cobra.MinimumNArgs(1),
 		Long: "enable undoes `message disable`. A scheduled message that was postponed runs at the time given in\n" +
-			"its due.postponed event.",
+			"its timer.postponed event.",
 		RunE: func(cmd *cobra.Command, types []string) error {
 			return admin.setDisabled(cmd, api.DisableRequest{Enable: types})
 		},

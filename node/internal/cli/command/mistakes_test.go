@@ -426,7 +426,7 @@ func TestMistakesInTheStatus(t *testing.T) {
 		metrics = append(metrics, text...)
 	}
 	clitest.MustHave(t, string(metrics), `baton_messages_total{result="rejected",type="do"}`,
-		`baton_messages_total{result="included",type="transfer"}`, `baton_loads_total{result="failed"}`)
+		`baton_messages_total{result="included",type="transfer"}`, `baton_oracle_fetches_total{result="failed"}`)
 
 	for _, n := range c.processors {
 		n.Kill()

@@ -51,7 +51,8 @@ func newResumeCmd(p *Program) *cobra.Command {
 
 func (f *adminFlags) setPause(cmd *cobra.Command, length time.Duration) error {
 	var paused api.Paused
-	err := f.Call(cmd.Context(), http.MethodPost, "/pause", api.PauseRequest{ForMs: length.Milliseconds()}, &paused)
+	req := api.PauseRequest{DurationMs: length.Milliseconds()}
+	err := f.Call(cmd.Context(), http.MethodPost, "/pause", req, &paused)
 	switch {
 	case err != nil:
 		return err

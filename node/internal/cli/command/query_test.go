@@ -101,14 +101,14 @@ func TestProofVerifyMapVectors(t *testing.T) {
 			Name, Map string
 			Key       json.RawMessage
 			Valid     bool
-			Answer    api.MapEntry
+			Response  api.MapEntry
 		}
 	}
 	clitest.ReadJSON(t, string(text), &vectors)
 	for _, v := range vectors.Entries {
 		t.Run(v.Name, func(t *testing.T) {
-			v.Answer.Map, v.Answer.Key = v.Map, v.Key // offline, the file itself says what was requested
-			proof, err := json.Marshal(v.Answer)
+			v.Response.Map, v.Response.Key = v.Map, v.Key // offline, the file itself says what was requested
+			proof, err := json.Marshal(v.Response)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -119,7 +119,7 @@ func TestProofVerifyMapVectors(t *testing.T) {
 			}
 			var proven operator.Proven
 			clitest.ReadJSON(t, good(t, args...), &proven)
-			if proven.Present != v.Answer.Present || proven.Entry.Map != v.Map {
+			if proven.Present != v.Response.Present || proven.Entry.Map != v.Map {
 				t.Errorf("got %+v", proven)
 			}
 		})

@@ -32,9 +32,9 @@ func newReinitCmd(p *Program) *cobra.Command {
 				return output.JSON(cmd, res)
 			case res.OldDir == "":
 				return output.Text(cmd, "%s is empty: start the node\n", res.DataDir)
-			case res.Unique != "" || opts.Force:
+			case res.UniqueHistory != "" || opts.Force:
 				return output.Text(cmd, "%s is empty: start the node. Keep %s, which may contain the last copy of %s\n",
-					res.DataDir, res.OldDir, cmp.Or(res.Unique, "some blocks"))
+					res.DataDir, res.OldDir, cmp.Or(res.UniqueHistory, "some blocks"))
 			}
 			return output.Text(cmd, "%s is empty: start the node. Once it has caught up and finished backfilling, "+
 				"delete %s, unless it contains blocks that were lost in a recovery\n", res.DataDir, res.OldDir)

@@ -92,7 +92,7 @@ func TestReload(t *testing.T) {
 		section(file, "api")["rate_limit"] = 1
 		section(file, "sync")["rate"] = 1 << 20
 		section(file, "upgrade")["to"] = "next"
-		section(file, "limits")["open_reads"] = 7
+		section(file, "limits")["concurrent_reads"] = 7
 		file["data_dir"] = "elsewhere"
 	})
 	if err := os.Rename(filepath.Join(filepath.Dir(conf), "keys", "node.json"),
@@ -110,7 +110,7 @@ func TestReload(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !slices.Equal(done.Changed, []string{"api.rate_limit", "sync.rate", "upgrade.to"}) ||
-		!slices.Equal(done.Restart, []string{"data_dir", "limits.open_reads"}) {
+		!slices.Equal(done.Restart, []string{"data_dir", "limits.concurrent_reads"}) {
 		t.Errorf("reloaded %+v", done)
 	}
 	limited := false
@@ -202,8 +202,8 @@ func TestReloadAppliesAllReloadableKeys(t *testing.T) {
 	}
 	good(t, "config", "set", "--config", conf, "--force",
 		"api.auth", "tokens", "api.rate_burst", "9", "api.rate_limit", "8", "api.tls_cert", "new.crt",
-		"api.tls_key", "new.key", "backup.keep", "7", "backup.recipient", recipient, "backup.to", dir,
-		"limits.chain_burst", "1000000000", "limits.chain_bytes", "6", "log.level", "warn",
+		"api.tls_key", "new.key", "backup.keep_days", "7", "backup.recipient", recipient, "backup.to", dir,
+		"limits.growth_burst", "1000000000", "limits.growth_rate", "6", "log.level", "warn",
 		"object_store.access_key", "a", "object_store.ca_file", "new.crt", "object_store.endpoint", "localhost",
 		"object_store.region", "b", "object_store.secret_key", "file:a", "sync.rate", "0", "upgrade.to", "next")
 	edit(t, conf, func(file map[string]any) {

@@ -174,7 +174,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	for _, v := range p.Variables(files.Config) {
 		log.Info().Msg(v.String())
 	}
-	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_lost_total",
+	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_dropped_total",
 		"Log lines that were dropped because the reader of the log was too slow or had ended.")}
 	cfg := node.NewConfig(files)
 	cfg.Logger = log
@@ -218,9 +218,9 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
 			lines := logqueue.New(f)
 			defer lines.Close()
-			lines.ReportTo(log.With().Str("part", "trace").Logger())
+			lines.ReportTo(log.With().Str("component", "trace").Logger())
 			cfg.Trace = trace.New(lines, log)
-			metrics = append(metrics, lines.Metric("baton_trace_lines_lost_total",
+			metrics = append(metrics, lines.Metric("baton_trace_lines_dropped_total",
 				"Lines of --trace that were dropped because the reader of the pipe was too slow or had ended."))
 		}
 	}

@@ -187,9 +187,9 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 	dir, _ := cluster(t, "--hosts", "10.0.0.1,10.0.0.2,10.0.0.3")
 	t.Setenv("BATON_TIMING_HEARTBEAT", "10ms")
 	t.Setenv("BATON_PEER_ADVERTISE", "192.0.2.2:9999")
-	t.Setenv("BATON_LIMITS_OPEN_READS", "77")
+	t.Setenv("BATON_LIMITS_CONCURRENT_READS", "77")
 	t.Setenv("BATON_LIMITS_EVENT_STREAMS", "78")
-	t.Setenv("BATON_LIMITS_OPEN_REQUESTS", "79")
+	t.Setenv("BATON_LIMITS_CONCURRENT_SUBMITS", "79")
 	t.Setenv("BATON_LIMITS_STORE_CACHE_BYTES", "2000001")
 	t.Setenv("BATON_LIMITS_STATE_CACHE_BYTES", "2000002")
 	t.Setenv("BATON_STATE_KEEP", "81")
@@ -234,8 +234,8 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		cfg.Peer.Peers[1].Addr != "192.0.2.2:9999" || cfg.Peer.QueueFrames != cfg.Limits.PeerQueue {
 		t.Errorf("peer = %+v", cfg.Peer)
 	}
-	if cfg.API.Listen != "10.0.0.2:7002" || cfg.Limits.OpenReads != 77 || cfg.Limits.EventStreams != 78 ||
-		cfg.Limits.OpenRequests != 79 {
+	if cfg.API.Listen != "10.0.0.2:7002" || cfg.Limits.ConcurrentReads != 77 || cfg.Limits.EventStreams != 78 ||
+		cfg.Limits.ConcurrentSubmits != 79 {
 		t.Errorf("api = %+v, limits = %+v", cfg.API, cfg.Limits)
 	}
 	if l := cfg.Limits; l.StoreCacheBytes != 2000001 || l.StateCacheBytes != 2000002 ||
@@ -280,8 +280,8 @@ func TestLogger(t *testing.T) {
 
 	out.Reset()
 	console := newLogger(&out, config.Log{Level: "debug", Format: "console"})
-	console.Info().Str("part", "x").Msg("hello")
-	clitest.MustHave(t, out.String(), "INF hello part=x")
+	console.Info().Str("component", "x").Msg("hello")
+	clitest.MustHave(t, out.String(), "INF hello component=x")
 	if stamp, _, _ := strings.Cut(out.String(), " "); len(stamp) != len("2026-01-02T15:04:05.000Z") {
 		t.Errorf("time is %q", stamp)
 	}

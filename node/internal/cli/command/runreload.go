@@ -36,7 +36,7 @@ func (r *reloader) reload(context.Context) (api.Reloaded, error) {
 	}
 	done, err := r.settings.Apply(r.server)
 	if err != nil {
-		r.log.Error().Str("why", oneLine(err)).Msg("config not reloaded, nothing has changed")
+		r.log.Error().Str("reason", oneLine(err)).Msg("config not reloaded, nothing has changed")
 		return done, api.Rejected(oneLine(err))
 	}
 	r.log.Log().Str(zerolog.LevelFieldName, zerolog.InfoLevel.String()).

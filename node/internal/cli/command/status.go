@@ -134,12 +134,12 @@ func memberRow(c *api.Cluster, m api.ClusterMember) []string {
 	if m.Alive {
 		unheard = "no report"
 	}
-	if m.HeardMs < 0 {
+	if m.ReportAgeMs < 0 {
 		return []string{mark + m.ID, m.Addr, role, "-", "-", "-", unheard, "never", "-", "-", "-"}
 	}
-	age := time.Duration(m.HeardMs) * time.Millisecond
+	age := time.Duration(m.ReportAgeMs) * time.Millisecond
 	heard, rtt := health.Length(age)+" ago", health.Length(micros(m.RTTMicros))
-	lag, since := fmt.Sprint(m.Lag), health.Date(c.Time-m.HeardMs-m.UptimeMs)
+	lag, since := fmt.Sprint(m.Lag), health.Date(c.Time-m.ReportAgeMs-m.UptimeMs)
 	state := reasons(m.Problems)
 	if m.ID == c.Node {
 		heard, rtt = "self", "-"

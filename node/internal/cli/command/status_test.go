@@ -44,8 +44,8 @@ func TestStatus(t *testing.T) {
 		Node: "node1", Time: 1_800_000_000_000, Leader: "node2", Height: 9, ConfigVersion: 1, Quorum: 2,
 		Members: []api.ClusterMember{
 			{ID: "node1", Addr: "10.0.0.1:7000", Voter: true, Alive: true, Lag: 1},
-			{ID: "node2", Addr: "10.0.0.2:7000", Voter: true, Alive: true, HeardMs: 40, RTTMicros: 300},
-			{ID: "node3", Addr: "10.0.0.3:7000", Voter: true, HeardMs: 13_000},
+			{ID: "node2", Addr: "10.0.0.2:7000", Voter: true, Alive: true, ReportAgeMs: 40, RTTMicros: 300},
+			{ID: "node3", Addr: "10.0.0.3:7000", Voter: true, ReportAgeMs: 13_000},
 		},
 	}
 	for i, h := range []block.Height{9, 10, 4} {
@@ -195,7 +195,7 @@ func (n adminNode) UpgradeStatus(context.Context) (api.Upgrade, error) {
 		ChainVersion: "b", Versions: []api.VersionRange{{Version: "a", From: 1, To: 812}, {Version: "b", From: 813}},
 		Proposal: &api.UpgradeProposal{
 			Version: "c", ProposedAt: 900, Phase: api.PhaseConfirming, Listeners: api.Confirmed{Have: 1, Need: 2},
-			Ready: []string{"node1"}, Missing: []api.NotReady{{ID: "node2", Why: "the program has b, a"}},
+			Ready: []string{"node1"}, Missing: []api.NotReady{{ID: "node2", Reason: "the program has b, a"}},
 		},
 		Migration: &api.Migration{Names: []string{"lots", "bids"}, Entries: 500, Problem: "key 7: no seller"},
 	}, nil
@@ -213,17 +213,17 @@ func (n adminNode) UpgradeWarnings(string) []string { return nil }
 func (n adminNode) RehearseUpgrade(_ context.Context, req api.RehearsalRequest) (api.Rehearsal, error) {
 	return api.Rehearsal{
 		ChainVersion: "b", Version: req.Version, From: 1, To: req.Blocks, Transactions: 9, RejectedCount: 1,
-		Deterministic: req.Version == "c",
-		Rejected:      []api.RehearsalRejection{{Height: 3, Index: 1, Reason: "the shop is closed"}},
-		Different:     2, Prefixes: map[string]int{"shop": 2},
+		Deterministic:   req.Version == "c",
+		Rejected:        []api.RehearsalRejection{{Height: 3, Index: 1, Reason: "the shop is closed"}},
+		DifferenceCount: 2, Prefixes: map[string]int{"shop": 2},
 		Migration: &api.MigrationEstimate{
 			Names: []string{"lots"}, Entries: 200_000, Tried: 50_000, Blocks: 800, StepMicros: 3000, Millis: 8000,
 		},
 		SwitchMicros: 40,
-		Differences:  []api.RehearsalDifference{{Prefix: "shop", Key: `"open"`, Fields: []api.FieldDifference{{Present: `"1"`}}}},
+		Differences:  []api.RehearsalDifference{{Prefix: "shop", Key: `"open"`, Fields: []api.FieldDifference{{Current: `"1"`}}}},
 		Conversions: []api.Conversion{{From: "old-lots", To: "lots", Entries: 9, Changed: 1, Examples: []api.ConversionExample{{
 			OldKey: "7", OldValue: `{"price":5}`, NewKey: "7", NewValue: `{"price":0}`,
-			Fields: []api.FieldDifference{{Path: "price", Present: "5", New: "0"}},
+			Fields: []api.FieldDifference{{Path: "price", Current: "5", New: "0"}},
 		}}}},
 	}, nil
 }

@@ -219,7 +219,7 @@ func describeUpgrade(u *api.Upgrade, idle string) string {
 		line("  %s is ready", id)
 	}
 	for _, m := range p.Missing {
-		line("  %s is not ready: %s", m.ID, m.Why)
+		line("  %s is not ready: %s", m.ID, m.Reason)
 	}
 	return out.String()
 }
@@ -286,7 +286,7 @@ func rehearsalText(r *api.Rehearsal) string {
 	default:
 		line("replayed blocks %d to %d with %s instead of %s: %s in %v (currently %v)", r.From, r.To, r.Version,
 			r.ChainVersion, output.Count(r.Transactions, "transaction", "transactions"),
-			micros(r.NewMicros), micros(r.PresentMicros))
+			micros(r.NewMicros), micros(r.CurrentMicros))
 	}
 	if r.Skipped != "" {
 		line("  skipped older blocks, because %s", r.Skipped)
@@ -324,7 +324,7 @@ func rehearsalText(r *api.Rehearsal) string {
 	for _, prefix := range slices.Sorted(maps.Keys(r.Prefixes)) {
 		parts = append(parts, fmt.Sprintf("%d in %s", r.Prefixes[prefix], prefix))
 	}
-	line("%s would differ%s", output.Count(r.Different, "state entry", "state entries"),
+	line("%s would differ%s", output.Count(r.DifferenceCount, "state entry", "state entries"),
 		strings.TrimSuffix(": "+strings.Join(parts, ", "), ": "))
 	for _, d := range r.Differences {
 		line("  %s %s: %s", d.Prefix, d.Key, fieldsText(d.Fields, d.MoreFields))
@@ -336,7 +336,7 @@ func rehearsalText(r *api.Rehearsal) string {
 func fieldsText(fields []api.FieldDifference, more int) string {
 	var parts []string
 	for _, f := range fields {
-		text := cmp.Or(f.New, "absent") + " instead of " + cmp.Or(f.Present, "absent")
+		text := cmp.Or(f.New, "absent") + " instead of " + cmp.Or(f.Current, "absent")
 		if f.Path != "" {
 			text = f.Path + " is " + text
 		}

@@ -98,7 +98,7 @@ func (d *Diagnosis) checkFiles(ctx context.Context, n *operator.Node, c *config.
 }
 
 func (d *Diagnosis) checkOwnDisk(c *config.Config) {
-	var own api.Checkup
+	var own api.Diagnostics
 	health.MeasureFsync(blockstore.Disk(), host.ExistingDir(c.Paths().DataDir), &own)
 	d.addDisk(c.ID, &own)
 }
@@ -123,13 +123,13 @@ func (d *Diagnosis) checkOwnPorts(ctx context.Context, files *config.Node) {
 }
 
 func (d *Diagnosis) checkCluster(ctx context.Context, n *operator.Node, files *config.Node) {
-	answers, err := operator.Inspect[api.Checkup](ctx, n, api.TopicCheckup)
+	answers, err := operator.Inspect[api.Diagnostics](ctx, n, api.TopicDiagnostics)
 	if err != nil {
 		d.add(api.LevelCritical, files.Config.ID, "%s", admin.OneLine(err))
 		return
 	}
 	stopped := ""
-	notRunning := func(a operator.Answer[api.Checkup]) bool { return a.Error == node.NotRunning }
+	notRunning := func(a operator.Answer[api.Diagnostics]) bool { return a.Error == node.NotRunning }
 	if slices.ContainsFunc(answers, notRunning) {
 		stopped = files.Config.ID
 		d.checkOwnPorts(ctx, files)
@@ -174,7 +174,7 @@ func (d *Diagnosis) checkBackups(ctx context.Context, n *operator.Node) {
 }
 
 // addRecipient warns if a running node's backup.recipient differs from the one in the local config file.
-func (d *Diagnosis) addRecipient(id string, c *api.Checkup, local *config.Config) {
+func (d *Diagnosis) addRecipient(id string, c *api.Diagnostics, local *config.Config) {
 	if want := api.BackupKeyID(local.Backup.Recipient); c.BackupKey != want {
 		d.add(api.LevelWarning, id+" backup", "backup.recipient differs from the config file of %s (key %s, here %s): "+
 			"set the same recipient on all nodes, and run `baton reload` on each", local.ID,
@@ -184,10 +184,10 @@ func (d *Diagnosis) addRecipient(id string, c *api.Checkup, local *config.Config
 
 func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 
-func (d *Diagnosis) addDisk(id string, c *api.Checkup) {
+func (d *Diagnosis) addDisk(id string, c *api.Diagnostics) {
 	median := micros(c.FsyncMicros)
 	d.fsync = max(d.fsync, median)
-	text := fmt.Sprintf("fsync takes %s, at worst %s", health.Length(median), health.Length(micros(c.WorstFsyncMicros)))
+	text := fmt.Sprintf("fsync takes %s, at worst %s", health.Length(median), health.Length(micros(c.MaxFsyncMicros)))
 	switch {
 	case c.FsyncError != "":
 		d.add(api.LevelCritical, id+" disk", "%s", c.FsyncError)
@@ -198,7 +198,7 @@ func (d *Diagnosis) addDisk(id string, c *api.Checkup) {
 	}
 }
 
-func (d *Diagnosis) addClock(id string, c *api.Checkup) {
+func (d *Diagnosis) addClock(id string, c *api.Diagnostics) {
 	if c.ClockOffsetMs == nil {
 		d.add(api.LevelWarning, id+" clock", "offset unknown: this node cannot reach a majority of the voters")
 		return
@@ -217,13 +217,13 @@ func (d *Diagnosis) addClock(id string, c *api.Checkup) {
 func (d *Diagnosis) addPath(from string, p api.Path) {
 	subject, found := from+" -> "+p.To, len(d.Findings)
 	d.rtt = max(d.rtt, micros(p.RTTMicros))
-	if p.GossipError != "" && p.PeerError != "" && !p.DatagramsBack {
+	if p.GossipError != "" && p.PeerError != "" && !p.InboundUDP {
 		d.add(api.LevelCritical, subject, "unreachable: %s", p.GossipError)
 		return
 	}
 	if p.GossipError != "" {
 		d.add(api.LevelCritical, subject, "TCP to the gossip port fails: %s", p.GossipError)
-	} else if !p.Large {
+	} else if !p.LargePacketsOK {
 		d.add(api.LevelCritical, subject, "small packets reach %s, but large packets do not: check the MTU", p.Addr)
 	}
 	if p.PeerError != "" {
@@ -233,7 +233,7 @@ func (d *Diagnosis) addPath(from string, p api.Path) {
 		d.add(api.LevelOK, subject, "round trip %s; both TCP ports and large packets work",
 			health.Length(micros(p.RTTMicros)))
 	}
-	if !p.DatagramsBack {
+	if !p.InboundUDP {
 		d.add(api.LevelCritical, p.To+" -> "+from, "UDP from %s to the gossip port does not arrive", p.Addr)
 	}
 }

@@ -11,11 +11,11 @@ import (
 
 func TestDoctorsJudgement(t *testing.T) {
 	marks := map[api.Level]string{api.LevelOK: "ok", api.LevelWarning: "WARN", api.LevelCritical: "FAIL"}
-	good := api.Path{To: "b", RTTMicros: 200, Large: true, DatagramsBack: true}
+	good := api.Path{To: "b", RTTMicros: 200, LargePacketsOK: true, InboundUDP: true}
 	for want, change := range map[string]func(*api.Path){
 		"ok a -> b round trip 0.2 ms":                          func(*api.Path) {},
-		"FAIL b -> a UDP":                                      func(p *api.Path) { p.DatagramsBack = false },
-		"FAIL a -> b small packets":                            func(p *api.Path) { p.Large = false },
+		"FAIL b -> a UDP":                                      func(p *api.Path) { p.InboundUDP = false },
+		"FAIL a -> b small packets":                            func(p *api.Path) { p.LargePacketsOK = false },
 		"FAIL a -> b TCP to the peer port":                     func(p *api.Path) { p.PeerError = "x" },
 		"ok timing raftify.performance should be at least 1":   func(p *api.Path) { p.RTTMicros = 31_000 },
 		"WARN timing raftify.performance should be at least 5": func(p *api.Path) { p.RTTMicros = 150_000 },

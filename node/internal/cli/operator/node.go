@@ -72,7 +72,7 @@ func Inspect[T any](ctx context.Context, n *Node, topic api.Topic) ([]Answer[T],
 			continue
 		}
 		value := new(T)
-		if err := json.Unmarshal(a.Answer, value); err != nil {
+		if err := json.Unmarshal(a.Result, value); err != nil {
 			out[i].Error = err.Error()
 		} else {
 			out[i].Value = value

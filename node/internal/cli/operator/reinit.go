@@ -34,8 +34,8 @@ type ReinitResult struct {
 	DataDir string `json:"data_dir"`
 	// OldDir is the path to which the old directory was moved, or "" if its contents were deleted.
 	OldDir string `json:"old_dir"`
-	// Unique describes the history of which OldDir may contain the last copy, or is "" if none was found.
-	Unique string `json:"unique,omitempty"`
+	// UniqueHistory describes the history of which OldDir may contain the last copy, or is "" if none was found.
+	UniqueHistory string `json:"unique_history,omitempty"`
 }
 
 // Reinit gives a stopped node an empty data directory, so that it fetches the chain from its peers on its next start.
@@ -65,15 +65,15 @@ func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult
 	switch {
 	case opts.Force:
 	case cfg.Replica():
-		res.Unique = n.uniqueOnReplica(ctx, own)
+		res.UniqueHistory = n.uniqueOnReplica(ctx, own)
 	default:
-		if res.Unique, err = n.checkDataUnneeded(ctx, own); err != nil {
+		if res.UniqueHistory, err = n.checkDataUnneeded(ctx, own); err != nil {
 			return res, err
 		}
 	}
-	if res.Unique != "" && opts.Delete {
+	if res.UniqueHistory != "" && opts.Delete {
 		return res, fmt.Errorf("kept the data directory, because it may contain the last copy of %s: copy its "+
-			"contents elsewhere, and add --force", res.Unique)
+			"contents elsewhere, and add --force", res.UniqueHistory)
 	}
 	precious := append(cfg.Files(), cfg.Paths().MetaDir, n.ConfigFile)
 	// Protect the SQL index too. It may contain blocks that all nodes have pruned, and payments that have not yet been
@@ -118,7 +118,7 @@ func (h localHistory) unique(c *api.Cluster) string {
 	stored, height := h.stored, h.height
 	if h.unreadable {
 		stored, height = health.UnknownHistory(), c.Height
-		if m, found := MemberOf(c, h.id); found && m.HeardMs >= 0 {
+		if m, found := MemberOf(c, h.id); found && m.ReportAgeMs >= 0 {
 			stored = m.StoredHistory
 		}
 		stored.RetentionMs = h.stored.RetentionMs

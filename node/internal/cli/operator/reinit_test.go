@@ -28,7 +28,7 @@ func TestMayReinit(t *testing.T) {
 	leader.StoredHistory = api.StoredHistory{Base: 50, RetainsFrom: 50, RetentionMs: dayMs}
 	c := &api.Cluster{
 		Leader: "leader", ConfigVersion: 1, Height: 100, Invited: []string{"invited"},
-		Members: []api.ClusterMember{leader, {ID: "member", HeardMs: -1}},
+		Members: []api.ClusterMember{leader, {ID: "member", ReportAgeMs: -1}},
 	}
 	archive, pruning := api.StoredHistory{Base: 10}, api.StoredHistory{Base: 10, RetentionMs: dayMs}
 	for name, x := range map[string]struct {

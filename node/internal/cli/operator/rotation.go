@@ -82,7 +82,7 @@ func (b *Binary) PresentKeyFile(configFile string) ([]byte, block.Key, error) {
 	if err != nil {
 		return nil, block.Key{}, err
 	}
-	key, from := ring.Present()
+	key, from := ring.Current()
 	data, err := files.Config.ProtectLike(files.Config.Paths().ProcessorKey, config.EncodeProcessorKey(key, from))
 	return data, block.KeyOf(key), err
 }

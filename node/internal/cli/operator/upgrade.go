@@ -56,7 +56,7 @@ func upgradeWaitsFor(p *api.UpgradeProposal) string {
 		parts = append(parts, p.Problem)
 	}
 	for _, m := range p.Missing {
-		parts = append(parts, fmt.Sprintf("%s is not ready: %s", m.ID, m.Why))
+		parts = append(parts, fmt.Sprintf("%s is not ready: %s", m.ID, m.Reason))
 	}
 	if len(parts) == 0 {
 		return "all nodes are ready"

@@ -123,8 +123,8 @@ func (r *Reloader) applyToProcessor(n *node.Node, d *difference, next *config.No
 			return err
 		}
 	}
-	if d.take("limits.chain_bytes", "limits.chain_burst") {
-		n.SetChainLimit(cfg.Limits.ChainBytes, cfg.Limits.ChainBurst)
+	if d.take("limits.growth_rate", "limits.growth_burst") {
+		n.SetChainLimit(cfg.Limits.GrowthRate, cfg.Limits.GrowthBurst)
 	}
 	if d.take("sync.rate") {
 		n.SetSyncRate(cfg.Sync.Rate)

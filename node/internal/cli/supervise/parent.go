@@ -170,7 +170,7 @@ func (p *Parent) Stopping() error { return p.send(message{Stopping: true}) }
 func (p *Parent) Exiting() error { return p.send(message{Exiting: true}) }
 
 // Watchdog reports that the node's owner loop is still making progress.
-func (p *Parent) Watchdog() error { return p.send(message{Turned: true}) }
+func (p *Parent) Watchdog() error { return p.send(message{Heartbeat: true}) }
 
 func (p *Parent) send(m message) error {
 	if p.out == nil {

@@ -39,12 +39,12 @@ type Hello struct {
 
 // message is one line sent by a worker to its supervisor. Exactly one field is set.
 type message struct {
-	Hello    *Hello   `json:"hello,omitempty"`
-	Targets  []string `json:"targets,omitempty"`
-	Ready    bool     `json:"ready,omitempty"`
-	Stopping bool     `json:"stopping,omitempty"`
-	Exiting  bool     `json:"exiting,omitempty"`
-	Turned   bool     `json:"turned,omitempty"`
+	Hello     *Hello   `json:"hello,omitempty"`
+	Targets   []string `json:"targets,omitempty"`
+	Ready     bool     `json:"ready,omitempty"`
+	Stopping  bool     `json:"stopping,omitempty"`
+	Exiting   bool     `json:"exiting,omitempty"`
+	Heartbeat bool     `json:"heartbeat,omitempty"`
 	// Reloading is the time when the worker started to reload its config, in microseconds of the monotonic clock. Ready
 	// ends the reload.
 	Reloading int64 `json:"reloading,omitempty"`
@@ -62,7 +62,7 @@ func (m message) state() string {
 		return "READY=1"
 	case m.Stopping:
 		return "STOPPING=1"
-	case m.Turned:
+	case m.Heartbeat:
 		return "WATCHDOG=1"
 	case m.Reloading != 0: // works with Type=notify, and with notify-reload since systemd 253
 		return fmt.Sprintf("RELOADING=1\nMONOTONIC_USEC=%d", m.Reloading)

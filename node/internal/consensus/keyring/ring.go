@@ -63,8 +63,8 @@ type content struct {
 	// Revoked lists the public keys that the root keys have revoked, including keys whose private half is not in the
 	// ring.
 	Revoked []block.Key `json:"revoked"`
-	// Present is the key that signed the latest final block, and From is the first height that it signs.
-	Present block.Key    `json:"present"`
+	// Current is the key that signed the latest final block, and From is the first height that it signs.
+	Current block.Key    `json:"present"`
 	From    block.Height `json:"from"`
 	// Serial is the serial number of the latest root-key grant that Follow has applied.
 	Serial uint64 `json:"serial"`
@@ -91,7 +91,7 @@ func Open(cfg Config) (*Ring, error) {
 
 func newRing(cfg Config, c *content) *Ring {
 	if c == nil {
-		c = &content{Present: block.KeyOf(cfg.Key), From: cfg.From}
+		c = &content{Current: block.KeyOf(cfg.Key), From: cfg.From}
 	}
 	if c.find(block.KeyOf(cfg.Key)) < 0 {
 		c.Keys = slices.Insert(c.Keys, 0, cfg.Key)
@@ -114,11 +114,11 @@ func (r *Ring) Key(key block.Key) ed25519.PrivateKey {
 	return nil
 }
 
-// Present returns the latest of the chain's processor keys that is in the ring, as of the last [Ring.Follow], and the
+// Current returns the latest of the chain's processor keys that is in the ring, as of the last [Ring.Follow], and the
 // first height that it signs.
-func (r *Ring) Present() (ed25519.PrivateKey, block.Height) {
+func (r *Ring) Current() (ed25519.PrivateKey, block.Height) {
 	c := r.now.Load()
-	return r.Key(c.Present), c.From
+	return r.Key(c.Current), c.From
 }
 
 // Keys returns all keys in the ring, newest first, with the revoked keys moved to the end.
@@ -181,7 +181,7 @@ func (r *Ring) Follow(s block.Signers) error {
 			// the current key again (K6).
 			return
 		}
-		c.Present = newest.PublicKey
+		c.Current = newest.PublicKey
 		c.From = newest.From
 		if newest.Serial > c.Serial {
 			// A new root-key grant revokes all earlier keys: those in the signer list, and those that exist only in
@@ -240,7 +240,7 @@ func (r *Ring) change(edit func(*content)) error {
 
 // equal reports whether c and o are the same. Keys are never removed, so comparing their number is sufficient.
 func (c *content) equal(o *content) bool {
-	return c.Present == o.Present && c.From == o.From && c.Serial == o.Serial && len(c.Keys) == len(o.Keys) &&
+	return c.Current == o.Current && c.From == o.From && c.Serial == o.Serial && len(c.Keys) == len(o.Keys) &&
 		slices.Equal(c.Revoked, o.Revoked)
 }
 

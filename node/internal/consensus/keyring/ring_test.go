@@ -67,7 +67,7 @@ func TestFileIsForOneNodeKey(t *testing.T) {
 		t.Errorf("with another node key: %v", err)
 	}
 	again := open(t, cfg)
-	if present, from := again.Present(); !present.Equal(key(2)) || from != 20 || again.Key(public(3)) == nil {
+	if present, from := again.Current(); !present.Equal(key(2)) || from != 20 || again.Key(public(3)) == nil {
 		t.Errorf("read again: %s from %d", block.KeyOf(present), from)
 	}
 }
@@ -80,7 +80,7 @@ func TestOldKeyring(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := open(t, cfg)
-	if present, from := r.Present(); !present.Equal(key(2)) || from != 20 || r.Key(public(3)) == nil {
+	if present, from := r.Current(); !present.Equal(key(2)) || from != 20 || r.Key(public(3)) == nil {
 		t.Errorf("%s from %d", block.KeyOf(present), from)
 	}
 }
@@ -111,7 +111,7 @@ func TestOnlyTheRootRevokes(t *testing.T) {
 				revoked += string('0' + n)
 			}
 		}
-		present, _ := r.Present()
+		present, _ := r.Current()
 		if err != nil || revoked != step.revoked || r.Revoked(block.KeyOf(r.Keys()[0])) ||
 			r.Revoked(block.KeyOf(present)) {
 			t.Errorf("step %d: revoked %q, want %q: %v", i, revoked, step.revoked, err)

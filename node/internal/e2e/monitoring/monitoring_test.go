@@ -275,20 +275,20 @@ func TestRealPrometheus(t *testing.T) {
 	dir, c := t.TempDir(), launch.NewCluster()
 	t.Cleanup(c.Close)
 	must(t, c.Init(config.Program{Name: "baton"}, os.Args[:1], config.InitOptions{Nodes: 3, Out: dir, BasePort: base}))
-	must(t, c.Nodes[2].Configure("limits", "free_bytes", 1<<50))
+	must(t, c.Nodes[2].Configure("limits", "min_free_bytes", 1<<50))
 	must(t, launch.Start(c.Nodes...))
 	p := startPrometheus(t, base+3*launch.PortStep, c.URLs())
 	firing := func(alert string) string { return `ALERTS{alertstate="firing",job="baton",alertname=` + alert + `}` }
 	third := `instance="` + strings.TrimPrefix(c.Nodes[2].URL, "http://") + `"`
 	p.await(t, `count(baton_voters_alive{job="baton"} == 3) == 3`)
-	p.await(t, firing(`"BatonNoReserve"`)) // a voter without disk space does not count
+	p.await(t, firing(`"BatonNoSpareVoter"`)) // a voter without disk space does not count
 	p.await(t, firing(`"BatonNodeFault",reason="disk_full",`+third))
-	p.await(t, firing(`"BatonBackupOld"`))
-	p.await(t, `count(ALERTS{job="baton",alertname!~"BatonDiskFillsUp|BatonLeaderFlapping"}) == 3`)
+	p.await(t, firing(`"BatonBackupStale"`))
+	p.await(t, `count(ALERTS{job="baton",alertname!~"BatonDiskFillingUp|BatonLeaderFlapping"}) == 3`)
 	p.await(t, `ALERTS{job="baton-conflict",alertname="BatonLabelConflict"}`)
 
 	// One of the blind jobs cannot scrape the leader. It reports the real problem, but no missing leader.
-	p.await(t, `count(ALERTS{job=~"baton-blind.",alertname="BatonNoReserve"}) == 3
+	p.await(t, `count(ALERTS{job=~"baton-blind.",alertname="BatonNoSpareVoter"}) == 3
 		and on () count(max by (job) (baton_leading{job=~"baton-blind."}) == 0) == 1
 		unless on () ALERTS{alertname="BatonNoLeader"}`)
 

@@ -45,8 +45,8 @@ func TestHeaviestClientGivesWay(t *testing.T) {
 }
 
 // TestClientsShareTheWork covers a client whose transactions take 100 times as long to execute as another client's, and
-// each use a separate account. Both clients must get the same execution time, and no block may exceed the BlockWork
-// limit.
+// each use a separate account. Both clients must get the same execution time, and no block may exceed the
+// BlockBuildTime limit.
 func TestClientsShareTheWork(t *testing.T) {
 	const heavyTxs, slow, quick = 100, 4 * time.Millisecond, 40 * time.Microsecond
 	b := newBlockMaker(t, heavyTxs+1)
@@ -66,7 +66,7 @@ func TestClientsShareTheWork(t *testing.T) {
 			}
 			*sum += took
 			work = append(work, took)
-			if total += took; total >= limits.BlockWork.Std() {
+			if total += took; total >= limits.BlockBuildTime.Std() {
 				break
 			}
 		}
@@ -91,11 +91,11 @@ func TestClientsShareTheWork(t *testing.T) {
 		t.Error("the light client is not in the next block")
 	}
 	for range 10 {
-		if took := block(); took > limits.BlockWork.Std() {
+		if took := block(); took > limits.BlockBuildTime.Std() {
 			t.Errorf("a block took %v", took)
 		}
 	}
-	if (heavy - light).Abs() > limits.BlockWork.Std() {
+	if (heavy - light).Abs() > limits.BlockBuildTime.Std() {
 		t.Errorf("the heavy client got %v, the light one %v", heavy, light)
 	}
 }

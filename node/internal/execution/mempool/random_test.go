@@ -23,7 +23,7 @@ func TestRandom(t *testing.T) {
 			b := newBlockMaker(t, accounts)
 			limits := settings.Limits{
 				MempoolTxs: 20, MempoolBytes: 10_000, AheadTxs: 6, AheadWait: 40,
-				BlockWork: settings.Duration(time.Millisecond),
+				BlockBuildTime: settings.Duration(time.Millisecond),
 			}
 			p := New(limits, nil)
 			var todo []*chain.Tx

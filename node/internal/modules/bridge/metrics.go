@@ -67,7 +67,7 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 			oneIf(b.Stopped()), name)
 		gauge("bridge_resolutions", "Resolutions passed with `bridge resolve`.", float64(b.Resolutions), name)
 		for j, a := range b.Assets {
-			gauge("bridge_returned_in_a_row", "Withdrawals returned unpaid since the last successful payment.",
+			gauge("bridge_consecutive_returns", "Withdrawals returned unpaid since the last successful payment.",
 				float64(b.Funds[j].Returned), name, "asset", a.Asset)
 		}
 		if open, ready, first, err := countOpen(st, b); err == nil {

@@ -73,16 +73,16 @@ func TestAuditFinds(t *testing.T) {
 		}
 	}
 	loseTip := func(e *evidence) { e.blocks = e.blocks[:height] }
-	find(`"problems":null.*"one_chain":true.*<nil>`, func(*evidence) {}, nodes[1])
+	find(`"problems":null.*"chains_match":true.*<nil>`, func(*evidence) {}, nodes[1])
 	find(`is in no block.*"lost":[12],`, loseTip)
-	find(`ends at height.*"lost":[12],.*"one_chain":false`, loseTip, nodes[1])
-	find(`I8: block 2 is.*"one_chain":false`, func(e *evidence) { e.blocks[2].Hash[0]++ }, nodes[1])
+	find(`ends at height.*"lost":[12],.*"chains_match":false`, loseTip, nodes[1])
+	find(`I8: block 2 is.*"chains_match":false`, func(e *evidence) { e.blocks[2].Hash[0]++ }, nodes[1])
 	find(`is in blocks 1 and 2.*"duplicated":1,`, func(e *evidence) {
 		e.blocks[2].Transactions = append(e.blocks[2].Transactions, e.blocks[1].Transactions[0])
 	})
 	find(`was acknowledged at.*"misplaced":1,`, func(e *evidence) { e.ops[0].Receipt.Index++ })
 	find(`was acknowledged at.*"misplaced":1,`, func(e *evidence) { e.ops[0].Receipt.BlockHash[0]++ })
-	find(`no client sent.*"strangers":1,`, func(e *evidence) { e.ops = e.ops[1:] })
+	find(`no client sent.*"unexpected":1,`, func(e *evidence) { e.ops = e.ops[1:] })
 	find(`was rejected.*"refused":1}`, func(e *evidence) { e.ops[0].Outcome = load.Rejected })
 	find(`signature does not match the processor key`, func(e *evidence) {
 		e.blocks[2].Signature = e.blocks[1].Signature
@@ -96,8 +96,8 @@ func TestAuditFinds(t *testing.T) {
 		e.blocks[2].Transactions[0].Signature = e.blocks[1].Transactions[0].Signature
 	})
 	find(`requested block 0, received block 1`, func(e *evidence) { e.blocks = e.blocks[1:] })
-	find(`I17: on bad.*"money_conserved":true,"nonces_agree":false`, func(e *evidence) { e.extraNonce = 1 })
-	find(`I17: on bad.*"money_conserved":false,"nonces_agree":true`, func(e *evidence) { e.extraDigit = "0" })
+	find(`I17: on bad.*"money_conserved":true,"nonces_match":false`, func(e *evidence) { e.extraNonce = 1 })
+	find(`I17: on bad.*"money_conserved":false,"nonces_match":true`, func(e *evidence) { e.extraDigit = "0" })
 }
 
 type silentApp struct{ chain.Ledger }

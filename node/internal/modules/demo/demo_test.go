@@ -40,11 +40,11 @@ func TestDemo(t *testing.T) {
 	tx := got.Transactions
 	t.Logf("%d acknowledged, latency %+v, failovers %+v, other leader changes %d, log errors %q",
 		tx.Acknowledged, got.LatencyMs, got.Failovers, got.LeaderChangesWithoutFault, got.LogErrors)
-	if !got.OK || len(got.Problems) > 0 || !got.OneChain || !got.MoneyConserved || !got.NoncesAgree ||
-		!got.DirsGood {
+	if !got.OK || len(got.Problems) > 0 || !got.ChainsMatch || !got.MoneyConserved || !got.NoncesMatch ||
+		!got.DataVerified {
 		t.Errorf("report is not good: %+v", got)
 	}
-	if tx.Lost+tx.Duplicated+tx.Misplaced+tx.Strangers != 0 || tx.Acknowledged < 6 || tx.PerSecond <= 0 {
+	if tx.Lost+tx.Duplicated+tx.Misplaced+tx.Unexpected != 0 || tx.Acknowledged < 6 || tx.PerSecond <= 0 {
 		t.Errorf("transactions: %+v", tx)
 	}
 	if l := got.LatencyMs; l.P50 <= 0 || l.P50 > l.P99 || l.P99 > l.Max {
@@ -307,7 +307,7 @@ func TestDemoUpgrade(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !got.OK || len(got.Upgrades) != 2 || got.Upgrades[1].Version != "1-next2" || got.Upgrades[0].PauseMs <= 0 ||
-		got.Transactions.Strangers != 0 {
+		got.Transactions.Unexpected != 0 {
 		t.Errorf("%+v", got)
 	}
 	t.Logf("%+v", got.Upgrades)

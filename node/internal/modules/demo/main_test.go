@@ -124,8 +124,8 @@ func (r *testCluster) settle() *Report {
 	r.ok(err)
 	got := &Report{}
 	r.ok(r.audit(r.ctx, got, nodes, r.load.Ops()))
-	if len(got.Problems) > 0 || !got.OneChain {
-		r.Errorf("one chain: %v; problems: %q", got.OneChain, got.Problems)
+	if len(got.Problems) > 0 || !got.ChainsMatch {
+		r.Errorf("one chain: %v; problems: %q", got.ChainsMatch, got.Problems)
 	}
 	for _, c := range got.Chains {
 		if int64(c.Transactions) != r.load.Acks() || c.Signatures != int(c.Height) {

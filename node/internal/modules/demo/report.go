@@ -38,11 +38,11 @@ type Report struct {
 	Signers []Signer `json:"signers"`
 
 	Chains         []*checker.Summary `json:"chains"`
-	OneChain       bool               `json:"one_chain"`
+	ChainsMatch    bool               `json:"chains_match"`
 	MoneyConserved bool               `json:"money_conserved"`
-	NoncesAgree    bool               `json:"nonces_agree"`
-	// DirsGood is true if the data directories were verified after the nodes had stopped.
-	DirsGood bool `json:"dirs_good"`
+	NoncesMatch    bool               `json:"nonces_match"`
+	// DataVerified is true if the data directories were verified after the nodes had stopped.
+	DataVerified bool `json:"data_verified"`
 	// LogErrors contains the error lines from the nodes' logs. They are informational and do not fail the run.
 	LogErrors []string `json:"log_errors"`
 	Events    []Event  `json:"events"`
@@ -147,8 +147,8 @@ func (r *run) audit(ctx context.Context, report *Report, nodes []checker.Source,
 	}
 	report.Transactions.Counts = c.Counts
 	report.Chains = c.Nodes
-	report.OneChain = c.ForkAt == 0
+	report.ChainsMatch = c.ForkAt == 0
 	report.MoneyConserved = !c.WrongBalance
-	report.NoncesAgree = !c.WrongNonce
+	report.NoncesMatch = !c.WrongNonce
 	return nil
 }

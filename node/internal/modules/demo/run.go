@@ -346,7 +346,7 @@ func (r *run) verify(ctx context.Context) error {
 	if err := r.verifyDirs(r.opts.App); err != nil {
 		return err
 	}
-	r.report.DirsGood = true
+	r.report.DataVerified = true
 	r.screen.event(plain, "all data directories verified")
 	if r.report.Signers, err = r.signers(); err != nil {
 		return err

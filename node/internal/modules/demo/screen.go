@@ -147,7 +147,7 @@ func (s *Screen) summary(r *Report) {
 		row("", "the outcome is unknown: the chains were not read")
 	} else {
 		row("", "%s · %s · %s · %s", count(t.Lost, "lost"), count(t.Duplicated, "duplicated"),
-			count(t.Misplaced, "misplaced"), count(t.Strangers, "unaccounted for"))
+			count(t.Misplaced, "misplaced"), count(t.Unexpected, "unaccounted for"))
 	}
 	row("latency", "median %.1f ms, 99%% within %.1f ms, all within %.0f ms", r.LatencyMs.P50, r.LatencyMs.P99,
 		r.LatencyMs.Max)
@@ -177,9 +177,9 @@ func (s *Screen) summary(r *Report) {
 			c.ID, group(int(c.Height)), c.TipHash, group(c.Transactions), group(c.Signatures))
 	}
 	if r.Chains != nil {
-		row("one chain", "%s", good(r.OneChain, "yes: all nodes have identical blocks", "NO"))
+		row("one chain", "%s", good(r.ChainsMatch, "yes: all nodes have identical blocks", "NO"))
 		row("money", "%s", good(r.MoneyConserved, "all balances on all nodes match the payments", "WRONG"))
-		row("nonces", "%s", good(r.NoncesAgree, "all nonces on all nodes match the number of payments", "WRONG"))
+		row("nonces", "%s", good(r.NoncesMatch, "all nonces on all nodes match the number of payments", "WRONG"))
 	}
 	for i, line := range r.LogErrors {
 		row(first(i == 0, "log errors"), "%s", s.paint(yellow, line))

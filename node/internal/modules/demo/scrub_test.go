@@ -39,7 +39,7 @@ func TestDamagedDiskIsRepairedUnderLoad(t *testing.T) {
 		db.Delete(key('s', 7), pebble.Sync), db.Set(key('h', 8), make([]byte, 32), pebble.Sync), db.Close(),
 	))
 	r.restart(n)
-	r.awaitMetric(n, "baton_repaired_total", func(count int) bool { return count >= 6 })
+	r.awaitMetric(n, "baton_repaired_blocks_total", func(count int) bool { return count >= 6 })
 	r.awaitAcks(20)
 	r.settle()
 	r.ok(r.stopAll(r.ctx))

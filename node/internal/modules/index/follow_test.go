@@ -134,7 +134,7 @@ func TestSeveralBatches(t *testing.T) {
 		w.awaitProblem(x, api.ReasonIndex, "out of order")
 		app.broken.Store(false)
 		w.audit()
-	}, func(cfg *node.Config) { cfg.Limits.ChainBytes = 0 })
+	}, func(cfg *node.Config) { cfg.Limits.GrowthRate = 0 })
 }
 
 // A writer that freezes in the middle of a transaction does not lock out other writers (X2).

@@ -50,7 +50,7 @@ type Counts struct {
 	Lost       int `json:"lost"`       // acknowledged, but missing on a node
 	Duplicated int `json:"duplicated"` // in the chain twice
 	Misplaced  int `json:"misplaced"`  // not at the position stated in its receipt
-	Strangers  int `json:"strangers"`  // in the chain, but not sent by any client
+	Unexpected int `json:"unexpected"` // in the chain, but not sent by any client
 	Refused    int `json:"refused"`    // rejected, but in the chain
 }
 
@@ -237,7 +237,7 @@ func (c *Chain) add(v *Verdict, b *client.Block) {
 			continue
 		}
 		if err != nil {
-			c.Strangers++
+			c.Unexpected++
 			v.Fail("I16: block %d has a transaction that no client sent: %v: %.100s", b.Height, err, tx.Payload)
 			continue
 		}
@@ -258,7 +258,7 @@ func parsePayment(text []byte) (entry, error) {
 	}
 	switch t := p.Messages[0].Type; {
 	case strings.HasSuffix(t, "_upgrade"), t == chain.RotateProcessor, t == "attest", t == "approve", t == "withdraw",
-		t == chain.LoadAnswers, t == chain.Noop, t == "mark":
+		t == chain.OracleResponses, t == chain.Noop, t == "mark":
 		return entry{}, errOther
 	}
 	e := entry{from: p.PublicKey, nonce: p.Nonce}

@@ -63,7 +63,7 @@ func (c *Chain) CheckReceipts(ops []load.Op, violations []string) *Verdict {
 	}
 	for _, e := range c.order {
 		if !sent[e.hash] {
-			c.Strangers++
+			c.Unexpected++
 			v.Fail("I16: block %d has payment %s, which no client sent", e.at.height, e.hash)
 		}
 	}

@@ -130,7 +130,7 @@ func (w *World) expectDamage(ctx context.Context, i int) {
 	for h := w.Watcher.Status(i).Height; h > 0 && reading.Err() == nil; h -= min(h, 4) { // neighbours share sectors
 		_, _ = n.Get(reading, fmt.Sprint("/v1/blocks/", h)) // corruption shows up in the metric below
 	}
-	if found, err := n.Metric(ctx, "baton_damaged_total"); err == nil && found > 0 {
-		w.expectProblem(ctx, i, api.ReasonDamaged)
+	if found, err := n.Metric(ctx, "baton_corruptions_total"); err == nil && found > 0 {
+		w.expectProblem(ctx, i, api.ReasonCorrupt)
 	}
 }

@@ -39,7 +39,7 @@ type testnet struct {
 	api                 *client.Client // a client for the processors
 	all                 []*launch.Node
 	cluster             *launch.Cluster
-	changed             []string // the --changed flag for the latest installed change
+	changed             []string // the --last-change flag for the latest installed change
 }
 
 // thefts are the amounts of the attacker's withdrawals, which follow a withdrawal by the user. The first amount uses up

@@ -45,12 +45,12 @@ func TestLyingProvider(t *testing.T) {
 		r.awaitMetric(r.approvers[1], "diverged", "1")
 
 		r.fails("disagree about the events", r.command("audit")...)
-		r.fails("--earlier is 1", r.command("resolve", "--key", keyFile(r.listener), "--earlier", "1")...)
+		r.fails("--prior-resolutions is 1", r.command("resolve", "--key", keyFile(r.listener), "--prior-resolutions", "1")...)
 		r.resolve(0, `{"withdrawal":1,"asset":"ETH","amount":"100"}`)
 		r.start(r.honest, r.listener)
 		r.await(1, api.WithdrawalPaid)
 		r.run(r.command("audit")...)
-		r.fails("nothing to resolve", r.command("resolve", "--key", keyFile(r.listener), "--earlier", "1")...)
+		r.fails("nothing to resolve", r.command("resolve", "--key", keyFile(r.listener), "--prior-resolutions", "1")...)
 		if stolen := r.balance(ether, fresh); stolen != "0" || r.bridge().Stopped {
 			t.Errorf("the thief has %s: %+v", stolen, r.bridge())
 		}

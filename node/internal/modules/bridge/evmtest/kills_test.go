@@ -72,7 +72,7 @@ func startBridgedCluster(l *lab, binary string) *bridgedCluster {
 
 	link := config.Bridge{
 		RPC: []string{l.node.URL}, Poll: settings.Duration(100 * time.Millisecond),
-		Patience: settings.Duration(3 * time.Second),
+		ResendAfter: settings.Duration(3 * time.Second),
 	}
 	deployed, _, err := bridgecluster.Add(ctx, c.Cluster, program, []string{binary}, link, gas)
 	l.check(err)

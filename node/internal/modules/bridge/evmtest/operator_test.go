@@ -160,7 +160,7 @@ func (r *testnet) resolve(earlier int, burn ...string) {
 	r.Helper()
 	list := r.file([]byte(`{"burn":[` + strings.Join(burn, ",") + `]}`))
 	for _, n := range r.members() {
-		r.run(r.command("resolve", "--burn", list, "--key", keyFile(n), "--earlier", strconv.Itoa(earlier))...)
+		r.run(r.command("resolve", "--burn", list, "--key", keyFile(n), "--prior-resolutions", strconv.Itoa(earlier))...)
 	}
 }
 
@@ -209,7 +209,7 @@ func (r *testnet) install(file string) {
 	r.Helper()
 	r.skip(24 * time.Hour)
 	r.run(r.installCommand(file)...)
-	r.changed = []string{"--changed", file}
+	r.changed = []string{"--last-change", file}
 }
 
 // change announces and installs a change, signed by two groups.

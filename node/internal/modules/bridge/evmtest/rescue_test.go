@@ -246,7 +246,7 @@ func TestForkSwapsDeposits(t *testing.T) {
 	r := newTestnet(t, startNode(t, Current), 1)
 	first, second, seller := devchain.Key(2), devchain.Key(3), devchain.Key(4)
 	r.check(r.submitter.Configure("", "bridges", []any{map[string]any{
-		"name": "eth", "rpc": []string{r.node.URL}, "finality": "latest", "poll": "100ms", "patience": "1s",
+		"name": "eth", "rpc": []string{r.node.URL}, "finality": "latest", "poll": "100ms", "resend_after": "1s",
 	}}))
 	deposit := func(key *ethsig.PrivateKey, amount, tip uint64) {
 		r.post(key, ethwire.Tx{

@@ -61,7 +61,7 @@ func TestOddTokens(t *testing.T) {
 func TestHeavyToken(t *testing.T) {
 	r := newTestnet(t, startNode(t, Current), 1, tokenFlags("T", devchain.Token)...)
 	returned := func(n string) {
-		r.awaitText(r.submitter, "/metrics", `^baton_bridge_returned_in_a_row{asset="T".*} `+n+"$")
+		r.awaitText(r.submitter, "/metrics", `^baton_bridge_consecutive_returns{asset="T".*} `+n+"$")
 	}
 	r.play(func() {
 		r.depositToken(devchain.Token)

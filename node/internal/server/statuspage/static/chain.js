@@ -21,8 +21,8 @@ let counts = []; // [performance.now(), transactions]
 
 // ownMessages maps each built-in message type to a function that describes it.
 const ownMessages = new Map(Object.entries({
-  run_due: (m) => `scheduled message ${m.timer ?? ''}${m.failed ? ` failed: ${m.failed}` : m.postponed ? ` postponed: ${m.postponed}` : ' ran'}`,
-  load_answers: () => 'external data for the previous transaction',
+  run_timer: (m) => `scheduled message ${m.timer ?? ''}${m.failed ? ` failed: ${m.failed}` : m.postponed ? ` postponed: ${m.postponed}` : ' ran'}`,
+  oracle_responses: () => 'external data for the previous transaction',
   propose_upgrade: (m) => `version ${m.version} proposed`,
   confirm_upgrade: (m) => `version ${m.version} confirmed`,
   cancel_upgrade: () => 'proposed version cancelled',
@@ -42,7 +42,7 @@ export function summary(payload) {
     messages = JSON.parse(payload).messages;
   } catch { // the node has truncated the payload
     const type = /"type":"([^"\\]+)"/.exec(payload)?.[1];
-    if (type === 'load_answers' || type === 'rotate_processor') return ownMessages.get(type)();
+    if (type === 'oracle_responses' || type === 'rotate_processor') return ownMessages.get(type)();
     return type ?? payload;
   }
   if (!Array.isArray(messages) || messages.length === 0) return payload;

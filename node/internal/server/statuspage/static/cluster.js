@@ -70,9 +70,9 @@ function card(id) {
 function showMember(m, cluster) {
   let c = cards.get(m.id);
   if (!c) cards.set(m.id, (c = card(m.id)));
-  const known = m.heard_ms >= 0;
+  const known = m.report_age_ms >= 0;
   const leads = m.id === cluster.leader;
-  const stale = known && (!m.alive || m.heard_ms > 3000);
+  const stale = known && (!m.alive || m.report_age_ms > 3000);
   const kind = !m.alive ? 'dead' : leads ? 'leader' : m.syncing ? 'syncing' : m.voter ? 'voter' : 'learner';
   if (c.node.dataset.kind !== kind) c.node.dataset.kind = kind;
   c.addr.title = put(c.addr, m.addr).textContent;
@@ -96,7 +96,7 @@ function showMember(m, cluster) {
   const done = known && total > 0 ? m.height / total : 0;
   if (Math.abs(c.progress.value - done) > 0.0005 || c.progress.value === 0) c.progress.value = done;
   putMessage(c.health, !known ? 'No report since this node started'
-    : stale ? `Last report ${length(m.heard_ms)} ago`
+    : stale ? `Last report ${length(m.report_age_ms)} ago`
     : m.health !== 'ok' ? m.health
     : !m.ready ? (m.syncing ? `${number(Math.floor(done * 1000) / 10)} % of the blocks` : 'Not ready')
     : `Up for ${length(m.uptime_ms)}`);
@@ -142,8 +142,8 @@ export function showCluster(c) {
   byId('quorum').classList.toggle('ill', up < c.quorum);
   byId('quorum').classList.toggle('warn', up >= c.quorum && running < machines.length);
 
-  // The leader's report is heard_ms old, so subtract that from the lease.
-  const left = leader ? Math.max(0, leader.lease_ms - Math.max(0, leader.heard_ms)) : 0;
+  // The leader's report is report_age_ms old, so subtract that from the lease.
+  const left = leader ? Math.max(0, leader.lease_ms - Math.max(0, leader.report_age_ms)) : 0;
   lease = { left, full: c.lease_full_ms, at: performance.now(), known: true, led: Boolean(leader) };
 
   const nodes = c.members.map((m) => showMember(m, c));
