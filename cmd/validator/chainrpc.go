@@ -101,8 +101,8 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 		case late && err != nil: // do not wrap errNoRPC here, or --force would ignore the failure
 			return nil, errors.New("RPC endpoint failed during the import: " + err.Error())
 		case late && !still:
-			return nil, fmt.Errorf("%w: %d in %v, latest block time %s. If blocks are slow, increase --wait. If the "+
-				"whole chain is stalled, add --halted", errNoBlocks, last.block-first.block, limit,
+			return nil, fmt.Errorf("%w (%d in %v, latest block time %s): increase --wait, or add --halted if the "+
+				"whole chain is stalled", errNoBlocks, last.block-first.block, limit,
 				last.blockTime.Format(time.RFC3339))
 		}
 		if !wait.Sleep(ctx, rpcPoll) {
@@ -123,12 +123,11 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 		}
 	}
 	if s.Fresh == 0 && s.Signature != first.vote {
-		return nil, fmt.Errorf("%w: its vote at %v arrived during the import", signstate.ErrOtherSigner, s.Signature)
+		return nil, fmt.Errorf("%w: a vote at %v arrived during the import", signstate.ErrOtherSigner, s.Signature)
 	}
 	if s.Fresh == 0 && r.dropped != nil {
-		return nil, fmt.Errorf("--halted requires a response from every node, because any of them may have the only "+
-			"copy of a vote or may see new blocks. Start the unavailable node or, if it is permanently lost, remove "+
-			"it from --rpc: %w", r.dropped)
+		return nil, fmt.Errorf("--halted requires a response from every node, because any node may have the only "+
+			"copy of a vote: %w; start that node (omit it from --rpc only if it is permanently lost)", r.dropped)
 	}
 	if from < 0 || from > first.block {
 		from = first.block

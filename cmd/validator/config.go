@@ -226,7 +226,7 @@ func resolvePath(dir, path string) string {
 // selectChain returns the config of the chain with the given ID. id may be empty if only one chain is configured.
 func (c *config) selectChain(id string) (chainConfig, error) {
 	if id == "" && len(c.Chains) > 1 {
-		return chainConfig{}, errors.New("the config contains several chains: choose one with --chain-id")
+		return chainConfig{}, errors.New("the config contains several chains: select a chain with --chain-id")
 	}
 	for _, o := range c.Chains {
 		if id == "" || o.ID == id {

@@ -84,8 +84,8 @@ func (d *peerRTTs) measure(ctx context.Context, node *driver.Node, performance i
 			}
 			if needed > performance && !logged[m.ID] {
 				log.Error().Str("machine", string(m.ID)).Stringer("round_trip", d.get(m.ID)).Int("needed", needed).
-					Msg("raftify.performance is too low for the round-trip time to this machine; raise it on all " +
-						"machines")
+					Msg("raftify.performance is too low for the round-trip time to this machine; raise the setting " +
+						"on all machines")
 			}
 			logged[m.ID] = needed > performance
 			measured[m.ID] = time.Now()

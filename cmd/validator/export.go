@@ -106,8 +106,7 @@ func (e *exporter) prepare(format stateFormat, chain chainConfig) ([]string, err
 	path := filepath.Join(e.out, validatorKeyFile)
 	if have, err := loadKey(path); !errors.Is(err, fs.ErrNotExist) && chain.key != nil &&
 		(err != nil || !have.Equals(chain.key)) {
-		return nil, fmt.Errorf("%s already exists and is not this validator's key: move it away, or choose another "+
-			"directory", path)
+		return nil, fmt.Errorf("%s already exists and is not this validator's key: choose another directory", path)
 	}
 	return names, os.MkdirAll(e.out, 0o700)
 }
@@ -149,12 +148,12 @@ func closeChain(
 	state, _ := signstate.Parse(response.State) // callRegister has already validated the state
 	after, found := state.Find(chain.ID)
 	if !found {
-		return after, nil, fmt.Errorf("the cluster has no state for chain %q: it was never imported, or the state "+
-			"was lost. The cluster is not signing for it, and any import in progress has been canceled", chain.ID)
+		return after, nil, fmt.Errorf("the cluster has no state for chain %q (never imported, or lost) and is not "+
+			"signing for that chain; any import in progress has been canceled", chain.ID)
 	}
 	if after.Foreign.Compare(after.Newest()) > 0 {
 		return after, nil, fmt.Errorf("the cluster has stopped signing, but no files were written because its state "+
-			"is stale: it ends at %v, and another signer has voted at %v. Only that signer has the latest state",
+			"is stale (last signed %v, but another signer has voted at %v): use the other signer's state file",
 			after.Newest(), after.Foreign)
 	}
 	for _, c := range state.Chains {
@@ -164,7 +163,7 @@ func closeChain(
 	}
 	if !before.Open() {
 		err = report(cmd, "warning: the chain was already exported or closed. If another signer has run since then, "+
-			"its state is newer: do not overwrite it with this export")
+			"do not overwrite that signer's newer state with this export")
 	}
 	return after, others, err
 }
@@ -174,7 +173,7 @@ func closeChain(
 func (e *exporter) writeKey(chain chainConfig, signedWith signstate.Key) (string, error) {
 	switch {
 	case chain.key == nil || keyOf(chain.key) != signedWith:
-		return fmt.Sprintf("MISSING, because it is not in the config; the key's address starts with %v",
+		return fmt.Sprintf("MISSING, because the key is not in the config; the key's address starts with %v",
 			signedWith), nil
 	case e.out == "":
 		return "MISSING, because --state does not write the key; copy " + chain.Key, nil

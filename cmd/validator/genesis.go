@@ -48,8 +48,8 @@ func (r *chainReader) started(ctx context.Context, g *signstate.Genesis) (bool, 
 		switch {
 		case err != nil:
 		case node.Height > 0 && (node.Earliest < g.Height || node.EarliestTime.UnixNano() < g.Time):
-			return false, fmt.Errorf("node %v has blocks from before this genesis file: check the file, and stop all "+
-				"nodes of the previous chain", at)
+			return false, fmt.Errorf("node %v has blocks from before this genesis file: if the file is correct, stop "+
+				"all nodes of the previous chain", at)
 		case node.Height > 0:
 			started = true
 		default:

@@ -76,7 +76,8 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	}
 	var running bool
 	if in.Asked, running = before.Requested[chain.ID]; !running {
-		return fmt.Errorf("the running signer is not configured for chain %q: restart it to load the current config",
+		return fmt.Errorf("the running signer is not configured for chain %q: restart the signer to load the current "+
+			"config",
 			chain.ID)
 	}
 	if in.Sight, err = i.watch(cmd, chain, in); err != nil {
@@ -162,15 +163,15 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 	if g := in.Genesis; g != nil {
 		switch started, err := reader.started(cmd.Context(), g); {
 		case errors.Is(err, errNoRPC) && len(i.rpc) > 0:
-			return nil, fmt.Errorf("%w. Start the node, or specify another node with --rpc", err)
+			return nil, fmt.Errorf("%w: specify a running node with --rpc", err)
 		case errors.Is(err, errNoRPC) && (i.force || g.Time > in.Time):
 			return nil, nil
 		case errors.Is(err, errNoRPC):
-			return nil, fmt.Errorf("%w, and the chain's genesis_time has passed. Add --force if the key has never "+
-				"signed on this chain, or specify a node with --rpc", err)
+			return nil, fmt.Errorf("%w, and the chain's genesis_time has passed: specify a node with --rpc (--force "+
+				"is safe only if the key has never signed on this chain)", err)
 		case err == nil && !started && g.Time <= in.Time && len(i.rpc) == 0 && !i.force:
 			return nil, errors.New("the chain's genesis_time has passed, so the configured node may be hiding its " +
-				"blocks. Add --force if the key has never signed on this chain, or specify a node with --rpc")
+				"blocks: specify a node with --rpc (--force is safe only if the key has never signed on this chain)")
 		case err == nil && !started && g.Time <= in.Time:
 			return nil, report(cmd, "warning: the genesis_time has passed, but no RPC endpoint has a block of this "+
 				"chain. If the key has already voted on this chain, run `baton-validator export --chain-id %s --out "+
@@ -186,8 +187,8 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 	// Without a signed height from a file, the endpoint alone decides which heights are opened. A compromised node of
 	// our own could name an old height, and then request conflicting votes.
 	if from <= 0 && len(i.rpc) == 0 {
-		return nil, errors.New("this import takes the last signed height from the chain, so it requires a trusted " +
-			"node. Add --rpc with the URL of a node that someone else runs")
+		return nil, errors.New("importing the last signed height from the chain requires a trusted node: add --rpc " +
+			"with the URL of a node that someone else runs")
 	}
 	if err := report(cmd, "watching the chain for votes by validator %v", chain.key.PubKey().Address()); err != nil {
 		return nil, err
@@ -198,7 +199,7 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 		return nil, report(cmd, "warning: no RPC endpoint is available, so a stale state file or a running signer "+
 			"cannot be detected. If the file does not match the chain's height, nothing will be signed")
 	case errors.Is(err, errNoRPC):
-		return nil, fmt.Errorf("%w. Start the node, or specify another node with --rpc", err)
+		return nil, fmt.Errorf("%w: specify a running node with --rpc", err)
 	case err == nil && sight.Fresh == 0:
 		err = report(cmd, "warning: the chain is stalled, so another signer that is still running cannot be detected")
 	}

@@ -102,7 +102,7 @@ func (m *newMember) add(cmd *cobra.Command, cfg *config) error {
 	peers, keys := slices.Clone(cfg.raftify.Peers), maps.Clone(cfg.PeerKeys)
 	if !slices.Contains(peers, m.peer) || keys[id] != m.publicKey { // skip if an earlier run already added this machine
 		if _, taken := keys[id]; taken {
-			return fmt.Errorf("machine %s already exists: remove it first", id)
+			return fmt.Errorf("machine %s already exists: run `baton-validator member remove` first", id)
 		}
 		peers = append(peers, m.peer)
 		keys[id] = m.publicKey

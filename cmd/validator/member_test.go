@@ -155,7 +155,7 @@ func TestReplaceMachines(t *testing.T) {
 	a.until("a round trip is known", func(s statusResponse) bool { return s.Machines[1].RoundTrip > 0 })
 	checkMonitoring(t, a.metrics())
 	a.fails("machine a cannot remove itself", "member", "remove", "a")
-	a.fails("remove it first", "member", "add", "c@127.38.0.9:1", "--out", filepath.Join(dir, "none"))
+	a.fails("member remove` first", "member", "add", "c@127.38.0.9:1", "--out", filepath.Join(dir, "none"))
 
 	for i, x := range []struct{ old, new string }{{"c", "d@127.38.0.4:"}, {"d", "c@127.38.0.5:"}} {
 		third.stop()

@@ -151,9 +151,9 @@ func whyNoLeader(node *driver.Node) string {
 	switch {
 	case node.Status().Cfg.Version.Ver == 0:
 		return responding + ". This machine has no state yet, so it can only join a cluster that already has a " +
-			"leader. Forming a new cluster requires all machines, each with an empty state. " + guide
+			"leader (forming a new cluster requires all machines, each with an empty state). " + guide
 	case 2*len(silent) >= len(members):
-		return responding + ", which is not a majority. Check the machines and the network. " + guide
+		return responding + ", which is not a majority. " + guide
 	default:
 		return responding + ", but a machine that has lost its state cannot vote until there is a leader. If no " +
 			"state was lost, raftify.performance may be too low. " + guide

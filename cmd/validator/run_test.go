@@ -250,7 +250,7 @@ func TestSeveralChains(t *testing.T) {
 	}
 
 	imports := func(file string) []string { return []string{"import", "--chain-id", chain, "--force", "--state", file} }
-	h.fails("choose one with --chain-id", "import", "--state", h.state(key, chain, 7))
+	h.fails("select a chain with --chain-id", "import", "--state", h.state(key, chain, 7))
 	h.fails("no usable RPC endpoint", "import", "--chain-id", chain, "--state", h.state(key, chain, 7))
 	h.fails(`state file is for chain "other"`, imports(h.state(key, "other", 7))...)
 	h.fails("not signed with the configured validator key", imports(h.state(ed25519.GenPrivKey(), chain, 7))...)
@@ -289,8 +289,8 @@ func TestSeveralChains(t *testing.T) {
 	h.prints("above height/round/step 9/0/0", imports(exported)...)
 
 	h.edit(func(c *config) { c.Chains = c.Chains[1:] })
-	h.fails("export it first", "forget", "--chain-id", chain)
-	h.prints("key: MISSING, because it is not in the config", "export", "--chain-id", chain, "--out", t.TempDir())
+	h.fails("export the chain first", "forget", "--chain-id", chain)
+	h.prints("key: MISSING, because the key is not in the config", "export", "--chain-id", chain, "--out", t.TempDir())
 	h.prints("forgot chain", "forget", "--chain-id", chain)
 	h.prints("nothing was changed", "forget", "--chain-id", chain)
 

@@ -53,12 +53,12 @@ func (f stateFormat) advice() string {
 	switch f {
 	case formatHorcrux:
 		return "Create the shards from the key. Copy both state files to ~/.horcrux/state on every cosigner before\n" +
-			"you start it. Without them, horcrux starts at height 0 and can double sign."
+			"you start horcrux. Without the files, horcrux starts at height 0 and can double sign."
 	case formatTmkms:
 		return "Import the key into tmkms. Copy the state to the chain's state_file path from tmkms.toml before\n" +
-			"you start it. Without that file, tmkms starts at height 0 and can double sign."
+			"you start tmkms. Without that file, tmkms starts at height 0 and can double sign."
 	default:
-		return "Copy the state to the node's data/ directory and the key to config/ before you start it.\n" +
+		return "Copy the state to the node's data/ directory and the key to config/ before you start the node.\n" +
 			"If the key is missing, CometBFT generates a new key and resets the state to height 0."
 	}
 }

@@ -126,8 +126,8 @@ func (c *control) status() statusResponse {
 	s := statusResponse{ID: string(c.cluster.node.ID()), Leader: string(election.Leader), Problems: []problem{}}
 	state, unreadable := signstate.Parse(election.Cfg.Register)
 	if unreadable != nil {
-		s.add(reasonUnreadable, "this machine cannot sign: %v. Install the same version as on the other machines. Do "+
-			"not run import, and do not empty any data directory", unreadable)
+		s.add(reasonUnreadable, "this machine cannot sign: %v. Install the same version as on the other machines (do "+
+			"not run import or empty any data directory)", unreadable)
 	}
 	if s.Leader == "" {
 		s.add(reasonNoLeader, "this machine cannot sign because there is no leader: %s", whyNoLeader(c.cluster.node))
@@ -202,8 +202,8 @@ func (s *statusResponse) examineChain(v *validator, state signstate.State, known
 		out.Nodes = append(out.Nodes, nodeStatus{Address: l.addr.String(), Listen: listen, Connected: down == nil})
 		switch {
 		case down != nil:
-			s.add(reasonNodeDown, "chain %s: no connection to the node at %v: %v. Check that it is running with "+
-				"priv_validator_laddr = %q", v.ID, l.addr, down, listen)
+			s.add(reasonNodeDown, "chain %s: no connection to the node at %v: %v. Check that the node is running "+
+				"with priv_validator_laddr = %q", v.ID, l.addr, down, listen)
 		case errors.Is(refusal, signstate.ErrPassed):
 			why = "the last request failed: " + refusal.Error() + ". " + signstate.AheadAdvice
 		case refusal != nil:
@@ -218,9 +218,10 @@ func (s *statusResponse) examineChain(v *validator, state signstate.State, known
 	switch {
 	case !known, chain.Alarmed():
 	case !chain.Open() && len(chain.Entries) > 0:
-		s.add(reasonNotImported, "chain %s: exported at %v, so the cluster is not signing for it", v.ID, chain.Newest())
+		s.add(reasonNotImported, "chain %s: exported at %v, so the cluster is not signing for this chain",
+			v.ID, chain.Newest())
 	case !chain.Open():
-		s.add(reasonNotImported, "chain %s: not imported, so the cluster is not signing for it", v.ID)
+		s.add(reasonNotImported, "chain %s: not imported, so the cluster is not signing for this chain", v.ID)
 	case chain.Imported():
 		s.add(reasonSilent, "chain %s: nothing has been signed since the import at %v; %s", v.ID, chain.Newest(), why)
 	case silence > v.maxSilence:

@@ -259,12 +259,12 @@ func TestTestnetBeginsAgain(t *testing.T) {
 
 	next := w.genesis(1, time.Now().Add(time.Hour)) // the watcher must work even before this genesis time
 	w.fails("start over only for a testnet", "import", "--genesis", next)
-	w.fails("export it first", "forget", "--chain-id", chain)
+	w.fails("export the chain first", "forget", "--chain-id", chain)
 	w.prints("still signs for main with the same key", "export", "--chain-id", chain, "--out", t.TempDir())
 	w.fails("start over only for a testnet", "import", "--genesis", next)
 	w.prints("forgot chain", "forget", "--chain-id", chain)
 	w.fails("no usable RPC endpoint", "import", "--genesis", next, "--force", "--rpc", "http://127.0.0.1:1")
-	w.fails("Add --force", "import", "--genesis", w.genesis(1, time.Now()))
+	w.fails("--force is safe only", "import", "--genesis", w.genesis(1, time.Now()))
 	w.prints("above height/round/step 1/0/0", "import", "--genesis", next)
 	w.prints("nothing was changed", "import", "--genesis", next)
 	w.show(old)

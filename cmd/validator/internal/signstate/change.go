@@ -25,7 +25,7 @@ var (
 	// ErrFull is returned for an import of a new chain if the state already contains MaxChains chains.
 	ErrFull = fmt.Errorf("limit of %d chains reached: export and forget a chain that has ended", MaxChains)
 	// ErrOpen is returned for a request to forget a chain that the cluster is still signing for.
-	ErrOpen = errors.New("the cluster is still signing for this chain: export it first")
+	ErrOpen = errors.New("the cluster is still signing for this chain: export the chain first")
 )
 
 // keptEntries is the number of entries retained per chain. Three cover a full round (proposal, prevote and precommit),

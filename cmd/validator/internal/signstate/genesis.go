@@ -18,11 +18,11 @@ var (
 // height. An attacker who holds such votes can submit them as evidence of a double sign as soon as the validator signs
 // one of those heights again.
 const AheadAdvice = "If the cluster has signed above the chain's real height, someone may hold those votes: do not " +
-	"forget the chain or delete the state, and wait until the chain has passed that height"
+	"forget the chain or delete the state (see \"The cluster has signed above the chain\" in OPERATING.md)"
 
 // resetAdvice is appended to errors that may be caused by a chain restarting from genesis under the same ID.
-const resetAdvice = "Use export and forget to start over only for a testnet that has restarted under the same ID, " +
-	"because anyone who holds the old votes could then prove a double sign"
+const resetAdvice = "Signing old heights again risks a double sign, so start over only for a testnet (see \"Chain " +
+	"upgrades\" in OPERATING.md)"
 
 // Genesis is the initial height and start time of a chain, as given in its genesis file.
 type Genesis struct {
@@ -37,13 +37,13 @@ func genesisRequest(i Import, have Chain, state []byte) ([]byte, error) {
 	first := HRS{Height: i.Genesis.Height}
 	switch {
 	case have.Alarmed(): // the foreign vote may belong to the very chain that this genesis file starts (M14)
-		return nil, fmt.Errorf("%w at %v. Stop that signer, and import with --from-chain --rpc URL", ErrForeign,
+		return nil, fmt.Errorf("%w at %v: once that signer is stopped, import with --from-chain --rpc URL", ErrForeign,
 			have.Foreign)
 	case i.Asked > first.Height:
 		return nil, fmt.Errorf("%w: a node is requesting signatures at height %d. Stop that node if it is on the "+
 			"previous chain, or pass its RPC URL with --rpc", ErrStarted, i.Asked)
 	case first.Compare(have.Newest()) < 0:
-		return nil, fmt.Errorf("%w: its state is at %v. %s", ErrPassedGenesis, have.Newest(), resetAdvice)
+		return nil, fmt.Errorf("%w: the cluster's state is at %v. %s", ErrPassedGenesis, have.Newest(), resetAdvice)
 	case have.Open() && !have.Imported(): // raising the HRS would stop the validator from signing on the running chain
 		return nil, fmt.Errorf("%w: the cluster has signed %v. If that chain has ended, export it first", ErrStarted,
 			have.Newest())

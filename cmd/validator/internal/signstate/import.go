@@ -129,8 +129,8 @@ func (i Import) checkReached(before []byte) error {
 		height = i.Sight.Height
 	}
 	if height > 0 && signed.Height-height > maxLead {
-		return fmt.Errorf("%w: the node is at height %d, but the key has signed %v. If that node is behind, specify "+
-			"another node with --rpc. %s. %s", ErrSightBehind, height, signed, AheadAdvice, resetAdvice)
+		return fmt.Errorf("%w: the node is at height %d, but the key has signed %v, so the node may be behind. %s. %s",
+			ErrSightBehind, height, signed, AheadAdvice, resetAdvice)
 	}
 	return nil
 }
@@ -155,27 +155,27 @@ func (i Import) check(have Chain, elsewhere bool) error {
 	case s == nil:
 		return checkDistance(i.File.Height, i.Asked)
 	case elsewhere && s.Fresh > 0 && s.Signature.Height >= s.Fresh:
-		return fmt.Errorf("%w: it voted at %v, after this command started. Stop and disable it, and then copy its "+
-			"state file again", ErrOtherSigner, s.Signature)
+		return fmt.Errorf("%w: that signer voted at %v, after this command started. Stop and disable the signer "+
+			"before you copy its state file again", ErrOtherSigner, s.Signature)
 	case i.Asked-s.Height > maxLead:
-		return fmt.Errorf("%w: it is at height %d, but a node is requesting signatures at height %d. Wait for the "+
-			"endpoint to catch up, or specify another node with --rpc", ErrSightBehind, s.Height, i.Asked)
+		return fmt.Errorf("%w: the endpoint is at height %d, but a node is requesting signatures at height %d; "+
+			"specify an up-to-date node with --rpc", ErrSightBehind, s.Height, i.Asked)
 	case have.LastSigned().Height-s.Height > maxLead:
-		return fmt.Errorf("%w: it is at height %d, but this cluster has signed %v. If that node is behind, specify "+
-			"another node with --rpc. %s", ErrSightBehind, s.Height, have.LastSigned(), AheadAdvice)
+		return fmt.Errorf("%w: the endpoint is at height %d, but this cluster has signed %v, so the endpoint may be "+
+			"behind. %s", ErrSightBehind, s.Height, have.LastSigned(), AheadAdvice)
 	// We cannot tell a halted chain from a stuck node, so a halt alone does not justify lowering an earlier import.
 	case i.File == nil && s.Fresh == 0 && have.Newest().Height-s.Height > maxLead:
-		return fmt.Errorf("%w: it is stalled at height %d, but %v was imported earlier. Specify another node with "+
-			"--rpc or, if the earlier import was wrong, import the correct state file", ErrSightBehind, s.Height,
+		return fmt.Errorf("%w: the endpoint is stalled at height %d, but %v was imported earlier; specify another "+
+			"node with --rpc, or the correct state file if the earlier import was wrong", ErrSightBehind, s.Height,
 			have.Newest())
 	case i.File == nil:
 		return nil
 	case i.File.Height-s.Height > maxLead:
-		return fmt.Errorf("%w: the file is at height %d, but the chain is at %d. Check the file. %s", ErrAhead,
+		return fmt.Errorf("%w: the file is at height %d, but the chain is at %d. %s", ErrAhead,
 			i.File.Height, s.Height, AheadAdvice)
 	case i.File.Compare(s.Signature) < 0:
 		return fmt.Errorf("%w: the file is at %v, but the chain has a vote at %v. Copy the file again after its "+
-			"signer has stopped. If the file is lost, run `baton-validator import --from-chain --rpc URL`",
+			"signer has stopped (if the file is lost, use `import --from-chain --rpc URL`)",
 			ErrOldFile, *i.File, s.Signature)
 	}
 	return checkDistance(i.File.Height, s.Height)
