@@ -142,7 +142,8 @@ func (b *bridgeLayout) load() (err error) {
 			return err
 		}
 		if cfg.HasData() {
-			return fmt.Errorf("%s has run already: a bridge can only be added before the chain is first started",
+			return fmt.Errorf("node %s has already been started: a bridge can only be added before the chain is "+
+				"first started",
 				cfg.ID)
 		}
 		if !cfg.Replica() {

@@ -178,7 +178,7 @@ func TestAddBridgeRefuses(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(dir, "node2", "data", "blocks"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := baton.AddBridge(bridgeOptions(dir)); err == nil || !strings.Contains(err.Error(), "node2 has run") {
+	if _, err := baton.AddBridge(bridgeOptions(dir)); err == nil || !strings.Contains(err.Error(), "node2 has already been started") {
 		t.Errorf("a chain that has begun: %v", err)
 	}
 	plain := testCluster(t, InitOptions{Nodes: 1})

@@ -155,8 +155,8 @@ func (c *Config) freeGossipAddr(given string, defaultPort int) (string, error) {
 	}
 	for i, taken := range c.Raftify.PeerList {
 		if canonicalAddr(taken) == canonicalAddr(addr) {
-			return "", fmt.Errorf("%s already uses the address %s: remove that node first, or choose a different "+
-				"host, or a different port range with HOST:PORT", c.Peer.Peers[i].ID, addr)
+			return "", fmt.Errorf("%s already uses the address %s: choose a different HOST or HOST:PORT",
+				c.Peer.Peers[i].ID, addr)
 		}
 	}
 	return addr, nil
@@ -222,9 +222,9 @@ func (t template) writeJoiner(n NewNode, m machine) (JoinResult, error) {
 		res.Notes = like.dropMachineSettings()
 	} else {
 		// The member stays on its machine and keeps its data directory, but we cannot know that path from here.
-		res.Notes = []string{fmt.Sprintf("the new config copies the settings of %s, including data_dir %s: if the "+
-			"old config of %s had a different data_dir, lead, listen address or other setting, restore it before "+
-			"restarting",
+		res.Notes = []string{fmt.Sprintf("the new config copies the settings of %s, including data_dir %s: before "+
+			"restarting %s, restore any settings that differed in its old config (such as data_dir, lead or listen "+
+			"addresses)",
 			like.ID, like.DataDir, m.id)}
 	}
 	c, notes, err := t.writeNode(n.Out, m)

@@ -72,9 +72,8 @@ func decodeBackupKey(data []byte) (key BackupKey, err error) {
 	_, rest, _ := strings.Cut(string(data), genesisComment)
 	line, _, _ := strings.Cut(rest, "\n")
 	if key.Source, err = block.ParseHash(strings.TrimSpace(line)); err != nil {
-		return key, fmt.Errorf("the line %q is missing or invalid: to recreate it, run `key backup --genesis "+
-			"genesis.json --out other.key` with your own copy of the chain's genesis.json, and copy the first line of "+
-			"other.key into this file", genesisComment+"HASH")
+		return key, fmt.Errorf("the line %q is missing or invalid: see \"Refused commands\" in TROUBLESHOOTING.md to "+
+			"recreate the line", genesisComment+"HASH")
 	}
 	return key, nil
 }
@@ -111,7 +110,8 @@ func (n *Node) Bundle() (b Bundle, err error) {
 	}
 	if c.API.TLSCert != "" {
 		b.Notes = append(b.Notes,
-			"all nodes use the TLS certificate of "+c.ID+": replace it if it does not cover their names")
+			"all nodes use the TLS certificate of "+c.ID+": replace the certificate if it does not cover their host "+
+				"names")
 	}
 	// A restored config may be world-readable, so do not copy in secrets that the operator deliberately kept out of
 	// the file by using environment variables.

@@ -97,8 +97,8 @@ func (c *Config) fileMode() os.FileMode {
 }
 
 // accessHint tells the operator how to give the systemd service access to a config that is not world-readable.
-const accessHint = "read access for the service to config.json, which may contain a secret: chgrp baton and " +
-	"chmod 640 it"
+const accessHint = "read access for the service to config.json, which may contain a secret: run chgrp baton and " +
+	"chmod 640 on the file"
 
 // encodeSection encodes section as a JSON object, keeping only the keys that are listed in always or that differ from
 // their defaults.

@@ -131,8 +131,8 @@ func (o *InitOptions) complete(program Program) error {
 		p.Add("hosts", strings.Join(o.Hosts, ","), "one host for each of the %d nodes", o.Nodes)
 	}
 	if o.Systemd && (len(o.Hosts) == 0 || o.Replicas+o.Indexers > 0) {
-		p = append(p, errors.New("--systemd runs one node per machine: list the machines with --hosts, "+
-			"and add replicas and indexers later on separate machines"))
+		p = append(p, errors.New("--systemd runs one node per machine, so it requires --hosts and cannot be combined "+
+			"with --replicas or --indexers"))
 	}
 	seen := map[string]bool{}
 	for _, given := range o.Hosts {

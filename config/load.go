@@ -89,7 +89,7 @@ func (p Program) read(path string) (*Config, error) {
 	data, err := readBounded(path, maxConfigBytes)
 	if err != nil {
 		if errors.Is(err, os.ErrNotExist) {
-			return nil, fmt.Errorf("config %s: %w; create one with %s init", path, os.ErrNotExist, p)
+			return nil, fmt.Errorf("config %s: %w; create a config with `%s init`", path, os.ErrNotExist, p)
 		}
 		return nil, fmt.Errorf("config: %w", err)
 	}
@@ -187,7 +187,8 @@ func (p Program) checkVariables(c *Config) error {
 	for _, v := range p.Variables(c) {
 		guarded := strings.HasPrefix(v.Name, EnvName("api.")) || strings.HasPrefix(v.Name, EnvName("keys."))
 		if guarded && v.Key == "" {
-			problems = append(problems, fmt.Errorf("%s matches no config key: rename or unset it", v.origin()))
+			problems = append(problems, fmt.Errorf("%s matches no config key: rename or unset the variable",
+				v.origin()))
 		}
 	}
 	return errors.Join(problems...)

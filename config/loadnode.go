@@ -102,7 +102,7 @@ func (n *Node) loadProcessor(secrets *secrets, paths Paths) error {
 	if self, ok := n.Config.Self(); ok && errs[0] == nil {
 		want, err := ParsePublicKey(self.PublicKey)
 		if err == nil && !bytes.Equal(want, PublicKey(n.NodeKey)) {
-			errs[3] = fmt.Errorf("key file %s: its public key is %x, but peer.peers has %s for %s",
+			errs[3] = fmt.Errorf("key file %s contains the public key %x, but peer.peers lists %s for %s",
 				paths.NodeKey, []byte(PublicKey(n.NodeKey)), self.PublicKey, self.ID)
 		}
 	}
@@ -136,7 +136,7 @@ const maxCertBytes = 1 << 20
 // marks it as a rotated key. A rotated key is checked later, when the node compares it with the chain.
 func (n *Node) CheckProcessorKey() error {
 	if got := PublicKey(n.ProcessorKey); n.ProcessorKeyFrom == 0 && block.Key(got) != n.Genesis.Signers().At(0) {
-		return fmt.Errorf("key file %s: its public key is %x, but processor.public_key in %s is %s",
+		return fmt.Errorf("key file %s contains the public key %x, but processor.public_key in %s is %s",
 			n.Config.Paths().ProcessorKey, []byte(got), n.Config.Paths().Genesis, n.Genesis.Processor.PublicKey)
 	}
 	return nil
@@ -154,7 +154,8 @@ func checkDir(field, path string) error {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) {
 		if target, err := os.Readlink(path); err == nil {
-			return fmt.Errorf("%s: %s is a link to %s, which does not exist: mount its volume", field, path, target)
+			return fmt.Errorf("%s: %s is a link to %s, which does not exist: mount the missing volume",
+				field, path, target)
 		}
 		return nil
 	}

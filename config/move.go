@@ -25,7 +25,7 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 	}
 	self, member := c.Self()
 	if c.Replica() || !member {
-		return nil, errors.New("a replica is not a cluster member: to move it, just change its api.listen")
+		return nil, errors.New("a replica is not a cluster member: change api.listen to move a replica")
 	}
 	if err := checkHost("host", host); err != nil {
 		return nil, err

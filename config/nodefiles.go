@@ -237,8 +237,8 @@ func (c *Config) moveTo(m machine) (notes []string) {
 		// Keep the port's offset from the gossip port, so that nodes sharing a machine do not collide.
 		*l.addr = joinAddr(next, portOf(old)+portOf(m.gossip)-c.Raftify.BindPort)
 		if !known {
-			notes = append(notes, fmt.Sprintf("%s has %s %s on a separate network, so the new config uses %s: "+
-				"change it to the new machine's address on that network", c.ID, l.key, old, *l.addr))
+			notes = append(notes, fmt.Sprintf("%s has %s %s on a separate network, so the new config uses %s: change "+
+				"this setting to the new machine's address on that network", c.ID, l.key, old, *l.addr))
 		}
 	}
 	c.ID = m.id

@@ -95,7 +95,7 @@ func (c *Config) passphrase() (string, error) {
 	text, _, _ := strings.Cut(string(data), "\n")
 	text = strings.TrimSuffix(text, "\r")
 	if text == "" || len(text) > maxPassphraseBytes {
-		return "", fmt.Errorf("passphrase from %s: its first line has %d bytes, want 1 to %d", p, len(text),
+		return "", fmt.Errorf("passphrase from %s: the first line has %d bytes, want 1 to %d", p, len(text),
 			maxPassphraseBytes)
 	}
 	return text, nil

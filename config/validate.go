@@ -133,7 +133,7 @@ func (c *Config) validateRaftify(p *settings.Problems) {
 func (c *Config) validatePeerList(p *settings.Problems) {
 	r := &c.Raftify
 	if len(r.PeerList) == 0 {
-		p.Add("raftify.peer_list", r.PeerList, "the gossip address of every node, this one included")
+		p.Add("raftify.peer_list", r.PeerList, "the gossip address of every node, including this node")
 		return
 	}
 	seen := map[string]bool{}
@@ -157,7 +157,7 @@ func (c *Config) validatePeerList(p *settings.Problems) {
 	host, _, _ := net.SplitHostPort(self)
 	if isWildcard(host) {
 		p.Add("raftify.advertise_addr", r.AdvertiseAddr,
-			"the address that others reach this node at, since raftify.bind_addr is %q", r.BindAddr)
+			"the address at which other nodes reach this node, because raftify.bind_addr is %q", r.BindAddr)
 		return
 	}
 	if settings.ValidHost(r.BindAddr) && !seen[canonicalAddr(self)] {
@@ -311,7 +311,7 @@ func checkAddr(addr string, reachable bool) error {
 		return errors.New("an IP address or host name before the port")
 	}
 	if reachable && isWildcard(host) {
-		return errors.New("an address that others can reach")
+		return errors.New("an address that other nodes can reach")
 	}
 	return nil
 }

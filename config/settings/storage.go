@@ -158,7 +158,7 @@ const minSyncRate = 64 << 10
 // Check validates the section and adds any problems to p.
 func (s *Sync) Check(p *Problems) {
 	if s.Mode != ModeState && s.Mode != ModeBlock && s.Mode.From() == 0 {
-		p.Add("sync.mode", string(s.Mode), "state, block or from:HEIGHT, a height of at least 1")
+		p.Add("sync.mode", string(s.Mode), "state, block or from:HEIGHT with a height of at least 1")
 	}
 	switch {
 	case s.Pin.Height < 0:

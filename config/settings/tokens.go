@@ -122,8 +122,8 @@ func ParseTokens(text string) (Tokens, error) {
 	tokens := Tokens{}
 	for i, line := range strings.Split(text, "\n") {
 		if HasSecret(line) {
-			return nil, fmt.Errorf("line %d: contains a secret token, which anyone who can read the file may "+
-				"have seen: remove it and issue a new token with `token issue --out`", i+1)
+			return nil, fmt.Errorf("line %d: contains a secret token instead of a hash, so the token may have "+
+				"leaked: replace the line with the output of `token issue --out FILE`", i+1)
 		}
 		line, _, _ = strings.Cut(line, "#")
 		fields := strings.Fields(line)

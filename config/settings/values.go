@@ -91,7 +91,8 @@ func (p *Problems) NotEmpty(field, value, what string) {
 // ID adds a problem unless value is a valid node or chain id.
 func (p *Problems) ID(field, value string) {
 	if !validID(value) {
-		p.Add(field, value, "1 to %d letters, digits, dots, dashes or underscores, a letter or digit first", maxIDBytes)
+		p.Add(field, value, "1 to %d letters, digits, dots, dashes or underscores, starting with a letter or digit",
+			maxIDBytes)
 	}
 }
 

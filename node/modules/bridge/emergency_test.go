@@ -87,7 +87,7 @@ func TestBridgeDirect(t *testing.T) {
 	clitest.MustHave(t, good(t, d.args("waiting", "--sets", present)...), "version 2: DOES NOT MATCH --sets")
 	clitest.MustHave(t, good(t, d.rotate(present)...), "installed as version 2\n")
 	clitest.MustHave(t, good(t, d.args("waiting")...), "nothing is pending")
-	clitest.MustHave(t, refused(t, d.args("rotate", "--sets", swapped, "--payer", d.payer)...), "sign it again")
+	clitest.MustHave(t, refused(t, d.args("rotate", "--sets", swapped, "--payer", d.payer)...), "sign the file again")
 
 	pause := d.args("direct", "pause", "--key", d.key("listener"), "--payer", d.payer)
 	clitest.MustHave(t, good(t, pause...), "has accepted")

@@ -58,10 +58,10 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 			defer done()
 			b := c.bridge
 			if address, ok := receiver.EVMAddress(); ok && address.String() == b.Contract {
-				return fmt.Errorf("--to: %w: it is the bridge contract's address", chain.ErrNoOwner)
+				return fmt.Errorf("--to: %w: the receiver is the bridge contract's address", chain.ErrNoOwner)
 			}
 			if b.Closed {
-				return fmt.Errorf("bridge %s is closed to deposits: see `bridge status` for another one", b.Name)
+				return fmt.Errorf("bridge %s is closed to deposits: see `bridge status` for other bridges", b.Name)
 			}
 			token, err := tokenOf(b, asset)
 			if err == nil && files.genesis != "" {

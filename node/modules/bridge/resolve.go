@@ -72,8 +72,8 @@ func (r *resolveFlags) vote(cmd *cobra.Command, p *command.Program) error {
 	defer done()
 	// A vote implicitly accepts all earlier resolutions, so the voter must know about each of them (PROTOCOL B23).
 	if n := c.bridge.Resolutions; n != r.priorResolutions {
-		return fmt.Errorf("--prior-resolutions is %d, but the chain's resolution count is %d; a vote accepts all "+
-			"earlier resolutions, so if any of them is not yours, do not vote and see BRIDGE.md",
+		return fmt.Errorf("--prior-resolutions is %d, but the chain's resolution count is %d: a vote accepts all "+
+			"earlier resolutions, so do not vote unless you recognize every resolution (see BRIDGE.md)",
 			r.priorResolutions, n)
 	}
 	m := ledger.ResolveMessage{Bridge: c.bridge.Name, Resolutions: r.priorResolutions, Burn: list.Burn}
@@ -89,8 +89,8 @@ func (r *resolveFlags) vote(cmd *cobra.Command, p *command.Program) error {
 	}
 	receipt, err := c.chain.NewSender(voter).Send(ctx, text)
 	if errors.Is(err, client.ErrUnknownOutcome) {
-		return fmt.Errorf("vote: %w; repeat the same command, with the same --prior-resolutions: a vote never counts "+
-			`twice, and "nothing new" means that the chain has recorded yours`, err)
+		return fmt.Errorf("vote: %w; repeat the same command (a vote never counts twice, "+
+			`and "nothing new" means that your vote is recorded)`, err)
 	}
 	if err != nil {
 		return fmt.Errorf("vote: %w", err)

@@ -126,7 +126,7 @@ func (x *rotation) advance(i int) (installed bool, err error) {
 	installed = x.isInstalled(i, keys)
 	if !installed && call.Version != keys.Version+1 {
 		if len(x.signers) == 0 {
-			return false, fmt.Errorf("--sets is not signed for key version %d: sign it again", keys.Version+1)
+			return false, fmt.Errorf("--sets is not signed for key version %d: sign the file again", keys.Version+1)
 		}
 		*call = ledger.RotateCall{Version: keys.Version + 1} // discard signatures for another version
 	}
@@ -229,8 +229,8 @@ func (r *rotateFlags) sendToChain(cmd *cobra.Command, p *command.Program, f *set
 	defer done()
 	receipt, err := c.NewSender(key).Send(ctx, text)
 	if errors.Is(err, client.ErrUnknownOutcome) {
-		return fmt.Errorf("send the change to the chain: %w; repeat the same command: a change is never applied "+
-			"twice. If the chain already has this version of the keys, use --last-change %s from now on", err,
+		return fmt.Errorf("send the change to the chain: %w; repeat the same command (a change is never applied "+
+			"twice; once applied, later commands require --last-change %s)", err,
 			shellquote.Word(r.sets))
 	}
 	if err != nil {

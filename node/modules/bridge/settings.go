@@ -129,7 +129,7 @@ func (s *settingsFlags) bridge(name string) (*chain.Genesis, *ledger.Config, err
 	}
 	i := f.index(name)
 	if i < 0 {
-		return nil, nil, fmt.Errorf("--name is %q: no such bridge; one added after genesis requires --last-change",
+		return nil, nil, fmt.Errorf("--name is %q: no such bridge; a bridge added after genesis requires --last-change",
 			name)
 	}
 	return g, &f.Bridges[i], nil

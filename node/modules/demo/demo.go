@@ -50,7 +50,7 @@ func newDemoCmd(p *command.Program) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var err error
 			if opts.Binary, err = os.Executable(); err != nil {
-				return fmt.Errorf("find the program's own file: %w", err)
+				return fmt.Errorf("locate the executable: %w", err)
 			}
 			if opts.Section, err = flagset.ReadSection(app); err != nil {
 				return err

@@ -35,7 +35,8 @@ func accountCmd(p *Program, use, short, long string,
 	var nodes APIFlags
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: use + " ACCOUNT --api URL", Short: short, Long: long, Args: cobra.ExactArgs(1),
+		Use: use + " ACCOUNT --api URL", Short: short, Long: long,
+		Args:    flagset.WithUsage(cobra.ExactArgs(1)),
 		Example: "  baton account " + use + " $(baton key show --key me.json) --api http://127.0.0.1:7002",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			account, err := chain.ParseAccount(p.resolveAccount(args[0]))

@@ -62,6 +62,6 @@ func TestRepeatedBootstrapAndAdd(t *testing.T) {
 
 	s.startNode(1)
 	until(t, s.on(0, "member add --id node2 --host "+host+" --out "+out), "already been added", "exit 0")
-	until(t, s.on(0, "member add --id node2 --host "+ownHost()+" --out "+out), "is a member at", "exit 1")
+	until(t, s.on(0, "member add --id node2 --host "+ownHost()+" --out "+out), "is already a member at", "exit 1")
 	until(t, s.on(0, "member add --id node2 --host "+host+" --out "+t.TempDir()), "already been added", "exit 0")
 }

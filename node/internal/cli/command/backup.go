@@ -236,7 +236,7 @@ func (p *Program) refuseBackedUp(ctx context.Context, file string) error {
 		return fmt.Errorf("cannot check whether backup.to contains a backup of this chain: %w", err)
 	}
 	if len(survey.Prefixes) > 0 {
-		return fmt.Errorf("%s contains a backup of this chain in %s: restore it instead, see BACKUP.md",
+		return fmt.Errorf("%s contains a backup of this chain in %s: restore the backup instead (see BACKUP.md)",
 			to, survey.Prefixes[0])
 	}
 	return nil

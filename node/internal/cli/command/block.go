@@ -53,9 +53,10 @@ func (p *Program) warnOfTail(cmd *cobra.Command, t datadir.Tail) {
 		cmd.PrintErrf("%s: warning: the latest blocks may be missing: %s\n", p.Program, oneLine(t.Unusable))
 	}
 	if t.Durable > t.Final {
-		cmd.PrintErrf("%s: warning: this node also has blocks %d to %d, which are not known to be final and are left "+
-			"out of exports; clients may have receipts for them, so keep the data directory until the cluster "+
-			"has a leader again, or pass it to `%[1]s recover start`\n", p.Program, t.Final+1, t.Durable)
+		cmd.PrintErrf("%s: warning: this node also has blocks %d to %d, which are not known to be final and are not "+
+			"exported, although clients may have receipts for them: keep the data directory for `%[1]s recover "+
+			"start` until the cluster has a leader again\n",
+			p.Program, t.Final+1, t.Durable)
 	}
 }
 

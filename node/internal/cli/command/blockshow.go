@@ -25,7 +25,8 @@ func newBlockShowCmd(p *Program) *cobra.Command {
 		asJSON  bool
 	)
 	cmd := &cobra.Command{
-		Use: "show HEIGHT|latest [--config FILE | --api URL]", Short: "Show a final block", Args: cobra.ExactArgs(1),
+		Use: "show HEIGHT|latest [--config FILE | --api URL]", Short: "Show a final block",
+		Args: flagset.WithUsage(cobra.ExactArgs(1)),
 		Long: "show prints a block and verifies its hash. With --config or --genesis, it also verifies that the\n" +
 			"block belongs to that chain and is signed by the processor key that was valid at its height.",
 		Example: "  baton block show latest --api http://127.0.0.1:7002",
@@ -96,7 +97,8 @@ func fetchBlock(ctx context.Context, c *client.Client, height *block.Height) (*c
 		return nil, fmt.Errorf("no final block of height %d yet: %w", *height, err)
 	}
 	if client.IsCode(err, api.CodeNoLeader) {
-		return nil, fmt.Errorf("the node does not have block %d, and needs a leader to learn whether it is final: %w",
+		return nil, fmt.Errorf("the node does not have block %d, and needs a leader to learn whether that block is "+
+			"final: %w",
 			*height, err)
 	}
 	if err == nil && b.Height != *height {

@@ -93,8 +93,8 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 		return err
 	}
 	if errors.Is(r.Problems[0], chain.ErrNondeterministic) {
-		return fmt.Errorf("%w; %s is intact, and its node starts without executing this block: keep it, and fix the "+
-			"application in a new version (APPLICATION-FAULTS.md)", r.Problems[0], dir)
+		return fmt.Errorf("%w; the data directory %s is intact and must be kept: fix the application in a new " +
+			"version (see APPLICATION-FAULTS.md)", r.Problems[0], dir)
 	}
 	more := ""
 	if n := len(r.Problems) - 1; n > 0 {
@@ -111,5 +111,5 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 }
 
 // repairHint tells the operator how to repair a corrupt data directory.
-const repairHint = "start the node: it fetches intact data from other nodes, or logs why it cannot; if it does not " +
+const repairHint = "start the node to repair the data from other nodes; if the node cannot " +
 	"start, " + blockstore.ReinitHint

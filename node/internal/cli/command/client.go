@@ -66,7 +66,7 @@ func (p *Program) clientTrust(genesis, hash string) (*schema.Trust, error) {
 	case err != nil:
 		return nil, fmt.Errorf("--genesis: %w", err)
 	case g == nil && hash != "":
-		return nil, errors.New("--genesis-hash needs --genesis")
+		return nil, errors.New("--genesis-hash requires --genesis")
 	case g == nil:
 		return nil, nil
 	}

@@ -66,7 +66,8 @@ func newConfigGetCmd(p *Program) *cobra.Command {
 		asJSON bool
 	)
 	cmd := &cobra.Command{
-		Use: "get [KEY]", Short: "Print a setting, or all settings", Args: cobra.MaximumNArgs(1),
+		Use: "get [KEY]", Short: "Print a setting, or all settings",
+		Args: flagset.WithUsage(cobra.MaximumNArgs(1)),
 		Long: "get prints the value that the node would use at its next start, whether it comes from an\n" +
 			"environment variable, the file or the default. Strings are printed without quotes, and lists and\n" +
 			"sections as JSON. URLs that may contain a password or an API key are shortened to their host.",
@@ -100,7 +101,7 @@ func newConfigGetCmd(p *Program) *cobra.Command {
 
 func (p *Program) explainKey(err error) error {
 	if errors.Is(err, config.ErrUnknownKey) {
-		return fmt.Errorf("%w: `%s config get` prints all keys; lists and the app section can only be used as a whole",
+		return fmt.Errorf("%w (lists and the app section have no subkeys): run `%s config get` to list all keys",
 			err, p.Name)
 	}
 	return err
@@ -123,7 +124,7 @@ func newConfigSetCmd(p *Program) *cobra.Command {
 		Example: "  baton config set retention.period 168h log.level warn",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || len(args)%2 != 0 {
-				return errors.New("want a key and its value, such as log.level debug, or several such pairs")
+				return errors.New("expected KEY VALUE pairs, such as `log.level debug`")
 			}
 			change, err := p.SetConfig(cmd.Context(), file, args, opts)
 			if err != nil {

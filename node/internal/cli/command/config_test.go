@@ -17,7 +17,7 @@ func TestConfigGetAndSet(t *testing.T) {
 	good(t, config("set", "log.level", "debug", "api.hosts", "a, b")...)
 	clitest.MustHave(t, refused(t, config("set", "log.level", "warn", "api.auth", "absent")...), "was not changed",
 		"absent")
-	clitest.MustHave(t, refused(t, config("set", "log.level")...), "a key and its value")
+	clitest.MustHave(t, refused(t, config("set", "log.level")...), "KEY VALUE pairs")
 	clitest.MustHave(t, refused(t, config("get", "log.colour")...), "log.colour: unknown key")
 	for key, want := range map[string]string{"log.level": "debug", "api.hosts": `[ "a", "b" ]`, "api.page": "true"} {
 		if got := words(good(t, config("get", key)...)); got != want {
@@ -78,7 +78,7 @@ func TestLinkToMissingVolume(t *testing.T) {
 	if err := os.Symlink("volume/data", filepath.Join(filepath.Dir(conf), "link")); err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, refused(t, "config", "set", "--config", conf, "data_dir", "link"), "mount its volume")
+	clitest.MustHave(t, refused(t, "config", "set", "--config", conf, "data_dir", "link"), "mount the missing volume")
 }
 
 func TestConfigSetLeavesNoFilesBehind(t *testing.T) {

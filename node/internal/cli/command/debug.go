@@ -16,7 +16,7 @@ func newDebugPprofCmd(p *Program) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use: "pprof NAME --out FILE", Short: "Save a Go profile of a running node",
-		Args: cobra.ExactArgs(1),
+		Args: flagset.WithUsage(cobra.ExactArgs(1)),
 		Long: "pprof saves a profile for `go tool pprof`. NAME is profile, for CPU time over --seconds, or one of\n" +
 			"heap, allocs, goroutine, mutex, block and threadcreate, for a snapshot. The NAME trace saves an\n" +
 			"execution trace for `go tool trace`. Profiles are served only on the admin socket.",

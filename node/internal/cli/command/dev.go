@@ -191,7 +191,8 @@ func (p *Program) useDevChain(cmd *cobra.Command) error {
 		p.devChain = &running[0]
 		return flags.Set("api", strings.Join(p.devChain.URLs, ","))
 	case len(running) > 1:
-		return fmt.Errorf("%d development chains are running: choose one with --api, such as %s or %s", len(running),
+		return fmt.Errorf("%d development chains are running: select a chain with --api, such as %s or %s",
+			len(running),
 			running[0].URLs[0], running[1].URLs[0])
 	case flags.Lookup("config") == nil:
 		return fmt.Errorf("no chain is selected: use --api, or start `%s dev` in another terminal", p.Name)
@@ -216,4 +217,13 @@ func (p *Program) resolveKey(file string) string {
 		return p.devChain.KeyFile(file)
 	}
 	return file
+}
+
+// missingKeyError reports that file is neither a key file nor an account that resolveKey accepts.
+func (p *Program) missingKeyError(file string) error {
+	if p.devChain != nil {
+		return fmt.Errorf("%q is neither a key file nor a development account (%s): create a key with "+
+			"`%s key new --out FILE`", file, strings.Join(dev.AccountNames(), ", "), p.Name)
+	}
+	return fmt.Errorf("key file %q does not exist: pass the path of a file written by `%s key new`", file, p.Name)
 }

@@ -106,6 +106,9 @@ func TestDev(t *testing.T) {
 	refused(t, "tx", "send", "--key", "alice", "--nonce", "0", "--message", `{"type":"noop"}`)
 	d.await(`rejected +alice: noop: .* \(bad_nonce\)\n`)
 
+	clitest.MustHave(t, refused(t, "tx", "transfer", "--key", "carol", "--to", "bob", "--amount", "1"),
+		`"carol"`, "alice, bob", "key new")
+
 	// The names must mean nothing on other chains, because their keys are public.
 	clitest.MustHave(t, refused(t, "tx", "transfer", "--api", closedURL(), "--key", "alice", "--to", "bob", "--amount", "1"), `--to: "bob"`)
 

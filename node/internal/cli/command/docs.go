@@ -25,7 +25,7 @@ func newDocsManCmd(p *Program) *cobra.Command {
 			if text := os.Getenv("SOURCE_DATE_EPOCH"); text != "" {
 				seconds, err := strconv.ParseInt(text, 10, 64)
 				if err != nil {
-					return fmt.Errorf("SOURCE_DATE_EPOCH is %q: want seconds", text)
+					return fmt.Errorf("SOURCE_DATE_EPOCH is %q: want a Unix time in seconds", text)
 				}
 				date := time.Unix(seconds, 0).UTC()
 				head.Date = &date

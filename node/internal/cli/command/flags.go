@@ -45,7 +45,7 @@ func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
 			return fmt.Errorf("%s does not exist, and `%s dev` is not running: use --%s",
 				config.ServiceConfig, p.Name, strings.Join(selectors, " or --"))
 		}
-		return fmt.Errorf("%s does not exist: run this on a machine with the files of a node, or use --%s",
+		return fmt.Errorf("%s does not exist, so no node is selected: use --%s",
 			config.ServiceConfig, strings.Join(selectors, " or --"))
 	}
 	return flags.Set("config", config.ServiceConfig)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 )
@@ -90,7 +91,8 @@ func newKeyGrantCmd(p *Program) *cobra.Command {
 	var f grantFlags
 	cmd := &cobra.Command{
 		Use:   "grant (--key ROOT_KEY_FILE | --bytes FILE | --signature FILE) REQUEST",
-		Short: "Authorize a new processor key with a root key", Args: cobra.ExactArgs(1),
+		Short: "Authorize a new processor key with a root key",
+		Args:  flagset.WithUsage(cobra.ExactArgs(1)),
 		Long: "grant adds a root key's signature to a request written by `baton key rotate-processor --request`.\n" +
 			"It works offline. The authorized key will be able to sign any block, so check that the key that\n" +
 			"grant prints matches the one printed when the request was created.\n\n" +

@@ -122,7 +122,7 @@ func (c *memberChange) outcome(m api.Members) string {
 	case c.req.Op == api.MemberAdd && operator.Silent(m, id) && c.req.Key == "":
 		return id + " is a member, but is not responding. Its key has not changed"
 	case c.req.Op == api.MemberAdd && operator.Silent(m, id):
-		return id + " is a member with this key, but is not responding: start it, or check its log"
+		return id + " is a member with this key, but is not responding: check that the node is running"
 	case c.req.Op == api.MemberPromote, operator.Votes(m, id):
 		return id + " is a voter: " + tolerance(m)
 	case slices.Contains(m.Invited, id):

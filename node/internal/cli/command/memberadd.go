@@ -74,11 +74,11 @@ func (c *memberAdd) checkKey() error {
 	c.req.Key = strings.ToLower(c.req.Key)
 	switch {
 	case c.req.Key == "" && (c.req.Addr != "" || c.req.PeerAddr != ""):
-		return errors.New("--addr and --peer-addr need --key, which authenticates the node")
+		return errors.New("--addr and --peer-addr require --key, which authenticates the node")
 	case c.req.Key == "":
 		return nil
 	case c.req.Addr == "":
-		return errors.New("--key needs --addr, the node's gossip address")
+		return errors.New("--key requires --addr, the node's gossip address")
 	}
 	if _, err := config.ParsePublicKey(c.req.Key); err != nil {
 		return fmt.Errorf("--key is %.80q: want a public key of 64 hex digits, see %s key show", c.req.Key,
@@ -91,8 +91,8 @@ func (c *memberAdd) checkKey() error {
 func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
 	for _, name := range []string{"key", "addr", "peer-addr", "force", "wait"} {
 		if cmd.Flags().Changed(name) {
-			return fmt.Errorf("--%s applies only to a node that already has its files: remove either it, or --host "+
-				"and --out", name)
+			return fmt.Errorf("--%s applies only to a node that already has its files, and cannot be combined with "+
+				"--host and --out", name)
 		}
 	}
 	ids := strings.Split(c.req.ID, ",")

@@ -38,7 +38,7 @@ func TestAddInThePlaceOfRemovedNodes(t *testing.T) {
 	add := func(i int, host string) []string {
 		return s.on(0, fmt.Sprintf("member add --id node%d --host %s --out %s", i+1, host, s.file(i, "")))
 	}
-	until(t, add(1, ownHost()), "node2 is a member", "member replace", "exit 1")
+	until(t, add(1, ownHost()), "node2 is already a member", "member replace", "exit 1")
 	until(t, add(3, s.hosts[1]), "node2 already uses the address", "HOST:PORT", "exit 1")
 	for i := 2; i > 0; i-- {
 		id := fmt.Sprint("node", i+1)
@@ -140,7 +140,7 @@ func TestNewNodeKeysWithAVoterDown(t *testing.T) {
 	s.stopNode(2)
 	until(t, s.on(0, "status"), "WARNING: 2 of 3 voters")
 	replace := "member replace --id node2 --out " + t.TempDir()
-	until(t, s.on(0, replace), "use --force if the chain may stall", "exit 1")
+	until(t, s.on(0, replace), "use --force to accept that the chain stalls", "exit 1")
 	until(t, s.on(0, replace+" --force --host "+ownHost()), "healthy voters remaining without it: 1", "exit 1")
 	for i := range 2 {
 		s.replaceKey(1-i, i, "--force", "The chain stalls")

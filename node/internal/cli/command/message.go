@@ -8,13 +8,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 )
 
 func newMessageDisableCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
-		Use: "disable TYPE...", Short: "Reject all messages of the given types", Args: cobra.MinimumNArgs(1),
+		Use: "disable TYPE...", Short: "Reject all messages of the given types",
+		Args: flagset.WithUsage(cobra.MinimumNArgs(1)),
 		Long: "disable protects the chain from a message handler that crashes or never returns. From then on,\n" +
 			"every leader rejects transactions that contain a message of these types, and postpones scheduled\n" +
 			"messages of these types. The setting survives restarts, and lasts until you run `message enable`\n" +
@@ -31,7 +33,8 @@ func newMessageDisableCmd(p *Program) *cobra.Command {
 func newMessageEnableCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
-		Use: "enable TYPE...", Short: "Re-enable disabled message types", Args: cobra.MinimumNArgs(1),
+		Use: "enable TYPE...", Short: "Re-enable disabled message types",
+		Args: flagset.WithUsage(cobra.MinimumNArgs(1)),
 		Long: "enable undoes `message disable`. A scheduled message that was postponed runs at the time given in\n" +
 			"its timer.postponed event.",
 		RunE: func(cmd *cobra.Command, types []string) error {

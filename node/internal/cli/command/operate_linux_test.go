@@ -77,13 +77,13 @@ func TestOperatorsCommands(t *testing.T) {
 	if err := replace(confs[2], `"performance": 1`, `"performance": 2`); err != nil {
 		t.Fatal(err)
 	}
-	until(t, on(2, "config check"), "compared with node1, node2", "raftify.performance is 1, here 2", "exit 0")
+	until(t, on(2, "config check"), "compared with node1, node2", "raftify.performance is 1, but 2 in the local config", "exit 0")
 	until(t, on(0, "pause --for 10m"), "paused until", "exit 0")
-	until(t, on(2, "reinit"), "kept the data directory: no node", "resume first", "exit 1")
+	until(t, on(2, "reinit"), "refusing to reset the data directory: no node", "run `resume` first", "exit 1")
 	until(t, on(1, "resume"), "resumed", "exit 0")
 	stop(1)
 	until(t, on(0, "status"), "NO LEADER for", "1 of 3 voters responding", "baton recover", "exit 2")
-	clitest.MustHave(t, refused(t, on(2, "reinit")...), "the cluster may need it")
+	clitest.MustHave(t, refused(t, on(2, "reinit")...), "the cluster may need")
 	nodes[1] = start(t, confs[1])
 	until(t, on(2, "reinit"), "is empty", "exit 0")
 	if old, _ := filepath.Glob(filepath.Join(dir, "node3/data.old-*/*")); len(old) == 0 {
@@ -194,7 +194,7 @@ func TestReinitKeepsIndexThatAFileNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	reinit := []string{"reinit", "--delete", "--config", filepath.Join(dir, "config.json")}
-	clitest.MustHave(t, refused(t, reinit...), "kept the data directory", "index.database")
+	clitest.MustHave(t, refused(t, reinit...), "refusing to reset the data directory", "index.database")
 	if err := os.WriteFile(filepath.Join(dir, "database"), []byte("sqlite:data/own.sqlite\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

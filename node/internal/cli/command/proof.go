@@ -32,7 +32,7 @@ func newProofVerifyCmd(p *Program) *cobra.Command {
 			"and trusts only the keys in the genesis file and the hash of block 0.\n\n" +
 			"A proof includes the key rotations that lead up to its signer. To detect that the signer has since\n" +
 			"been replaced, pass --keys.",
-		Args: cobra.ExactArgs(1),
+		Args: flagset.WithUsage(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			data, err := readProofFile(cmd, args[0])
 			if err != nil {

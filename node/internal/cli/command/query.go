@@ -111,7 +111,7 @@ var errQueryUsage = errors.New("a query takes only arguments of the form PARAMET
 func (q *queryCommand) callQuery(ctx context.Context, name string, args []string, params url.Values) error {
 	for _, flag := range []string{"limit", "cursor", "proof"} {
 		if q.cmd.Flags().Changed(flag) {
-			return fmt.Errorf("--%s applies to maps: %w", flag, errQueryUsage)
+			return fmt.Errorf("--%s applies only to maps: %w", flag, errQueryUsage)
 		}
 	}
 	for _, arg := range args {

@@ -63,7 +63,7 @@ func TestQueryCommand(t *testing.T) {
 		"note x":        `no map or query "note"`,
 		"echo":          `"text" is missing`,
 		"echo x":        "PARAMETER=VALUE",
-		"echo --proof":  "applies to maps",
+		"echo --proof":  "applies only to maps",
 	} {
 		clitest.MustHave(t, refused(t, query(args)...), want)
 	}

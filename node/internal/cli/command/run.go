@@ -111,7 +111,7 @@ func newRunCmd(p *Program) *cobra.Command {
 func (p *Program) superviseNode(cmd *cobra.Command, stderr io.Writer, file, traceFile string, debugger bool) error {
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("start the worker: %w; use --no-supervise to run without one", err)
+		return fmt.Errorf("start the worker: %w; use --no-supervise to run without a supervisor", err)
 	}
 	worker := []string{self, "run", "--config", file, "--worker"}
 	if traceFile != "" {
@@ -175,7 +175,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		log.Info().Msg(v.String())
 	}
 	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_dropped_total",
-		"Log lines that were dropped because the reader of the log was too slow or had ended.")}
+		"Log lines dropped because the log reader was too slow or had exited.")}
 	cfg := node.NewConfig(files)
 	cfg.Logger = log
 	cfg.Apps = p.Apps
@@ -221,7 +221,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 			lines.ReportTo(log.With().Str("component", "trace").Logger())
 			cfg.Trace = trace.New(lines, log)
 			metrics = append(metrics, lines.Metric("baton_trace_lines_dropped_total",
-				"Lines of --trace that were dropped because the reader of the pipe was too slow or had ended."))
+				"Trace lines dropped because the reader of the --trace pipe was too slow or had exited."))
 		}
 	}
 	level := processLog{gate: gate, parent: parent, format: files.Config.Log.Format}
@@ -232,8 +232,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		return nil // a shutdown that interrupts startup is not a failure
 	}
 	if errors.Is(err, node.ErrWrongChain) {
-		return fmt.Errorf("%w; compare genesis.json with the other nodes' copies, and if it is correct, run `%s "+
-			"reinit`",
+		return fmt.Errorf("%w; if genesis.json matches the other nodes' copies, run `%s reinit`",
 			err, p.Program)
 	}
 	if err != nil {

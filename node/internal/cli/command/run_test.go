@@ -118,7 +118,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 		}
 		clitest.MustHave(t, refused(t, "block", "import", "--in", half, "--data-dir", fresh, "--genesis", genesis),
 			half,
-			"choose another directory")
+			"import a complete file of the same chain")
 		clitest.MustHave(t, good(t, "block", "import", "--in", file, "--data-dir", fresh, "--genesis", genesis),
 			"blocks 1 to 1")
 		clitest.MustHave(t, good(t, "block", "verify", "--execute", "--data-dir", fresh, "--genesis", genesis),

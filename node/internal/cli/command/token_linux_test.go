@@ -68,7 +68,7 @@ func TestTokens(t *testing.T) {
 	clitest.MustHave(t, refused(t, "reload", "--config", conf), "api.auth", "line 1")
 	good(t, pay(at(host), "--token", shop)...)
 	install(lines["replica"])
-	clitest.MustHave(t, good(t, "config", "check", "--config", conf), "api.auth has changed")
+	clitest.MustHave(t, good(t, "config", "check", "--config", conf), "api.auth file has changed")
 	clitest.MustHave(t, good(t, "reload", "--config", conf), "changed: api.auth")
 	t.Setenv("BATON_TOKEN", shop)
 	clitest.MustHave(t, refused(t, pay(at(host))...), "unknown token: add it to this node's api.auth")

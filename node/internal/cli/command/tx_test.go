@@ -204,7 +204,7 @@ func TestTransferOutcomes(t *testing.T) {
 	}{
 		"final":                 {final(t), "", "final", 0, nil},
 		"rejected":              {overdraft, "", "rejected", 1, []string{"rejected", "balance is 3,; 5 is more"}},
-		"nonce":                 {badNonce, "--nonce 7", "rejected", 1, []string{"bad_nonce", "--salt that it printed"}},
+		"nonce":                 {badNonce, "--nonce 7", "rejected", 1, []string{"bad_nonce", "--salt that the earlier run printed"}},
 		"unknown outcome":       {tooSlow, "--timeout 2s", "unknown", 3, []string{"command with --nonce 7 --salt "}},
 		"receipt gone":          {gone, "", "unknown", 3, []string{"check the balances"}},
 		"receipt gone, --nonce": {gone, "--nonce 7", "unknown", 3, []string{"check the balances"}},

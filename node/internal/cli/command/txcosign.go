@@ -25,7 +25,7 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use: "cosign FILE --key FILE [--api URL[,URL..]]", Short: "Add a signature to a saved transaction",
-		Args: cobra.ExactArgs(1),
+		Args: flagset.WithUsage(cobra.ExactArgs(1)),
 		Long: "cosign reads a transaction saved with --save, prints each of its fields to stderr, and asks for\n" +
 			"confirmation before adding your signature to the file. This works offline. With --api, it sends\n" +
 			"the signed transaction instead of updating the file. A dry run does not send your signature, so it\n" +
@@ -38,7 +38,7 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 				return err
 			}
 			if len(tx.API.urls) == 0 && tx.dryRun {
-				return errors.New("--dry-run needs --api")
+				return errors.New("--dry-run requires --api")
 			}
 			review, err := newPayloadReview(req.Payload)
 			if err != nil {
@@ -114,7 +114,7 @@ type payloadReview struct {
 
 func newPayloadReview(payload string) (*payloadReview, error) {
 	if !json.Valid([]byte(payload)) {
-		return nil, errors.New("the payload is not JSON")
+		return nil, errors.New("the transaction payload is not JSON")
 	}
 	tokens := json.NewDecoder(strings.NewReader(payload))
 	tokens.UseNumber()
@@ -135,7 +135,7 @@ var (
 // two duplicate fields.
 func (r *payloadReview) addValue(tokens *json.Decoder, path string) error {
 	if len(path) > maxPathBytes {
-		return errors.New("the payload is nested too deeply, or the name of a field is too long")
+		return errors.New("the transaction payload is nested too deeply, or a field name is too long")
 	}
 	token, err := tokens.Token()
 	if err != nil {

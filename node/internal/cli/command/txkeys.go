@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -96,8 +97,8 @@ func (f *TxFlags) checkKeysThatStay(m *chain.KeyMessage) error {
 		}
 	}
 	if needed := cmp.Or(m.Threshold, len(keys.Keys)); staying < needed {
-		return fmt.Errorf("this change could lock you out: after it the account needs %d keys, and only %d of its "+
-			"keys sign the change; add the others with --cosigner to prove that they work, or use --force",
+		return fmt.Errorf("this change could lock you out: the account would require %d keys, but only %d of its "+
+			"keys signed the change; add the other keys with --cosigner (--force skips this check)",
 			needed, staying)
 	}
 	return nil
@@ -108,6 +109,9 @@ func (f *TxFlags) checkKeysThatStay(m *chain.KeyMessage) error {
 func (f *TxFlags) keys() (keys client.AccountKeys, err error) {
 	for _, file := range append([]string{f.Key}, f.cosigners...) {
 		key, err := f.API.program.LoadAccountKey(f.API.program.resolveKey(file))
+		if missing, ok := errors.AsType[*os.PathError](err); ok && missing.Path == file && os.IsNotExist(missing) {
+			return keys, f.API.program.missingKeyError(file)
+		}
 		if err != nil {
 			return keys, err
 		}

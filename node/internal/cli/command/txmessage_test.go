@@ -78,7 +78,7 @@ func TestTxOfBothVersions(t *testing.T) {
 	p.expect(t, 0, "tx note --help", "diary-2: --day TEXT [--open]", "diary-1: --day N")
 	p.expect(t, 0, "tx early"+to, "final")
 	p.expect(t, 0, "tx note --day 5"+to, "final")
-	p.expect(t, 1, "tx note --day monday"+to, "the chain runs diary-1: --day: want a whole number")
+	p.expect(t, 1, "tx note --day monday"+to, "the chain runs version diary-1: --day: want a whole number")
 	p.expect(t, 1, "tx note --day 5 --open"+to, "does not accept --open")
 	p.expect(t, 1, "tx note"+to, "requires --day")
 	p.expect(t, 0, "upgrade propose --to diary-2 --wait 2m --config "+conf, "diary-2 since")

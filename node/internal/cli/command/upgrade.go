@@ -257,8 +257,8 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 			p.warn(cmd, r.Warnings)
 			if err == nil && !r.Deterministic {
 				err = errors.New(
-					"two runs of the new version produced different states: its code is not deterministic, so do not " +
-						"propose it")
+					"two runs of the new version produced different states: the version is not deterministic and " +
+						"must not be proposed")
 			}
 			return err
 		},

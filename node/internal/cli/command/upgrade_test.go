@@ -196,7 +196,7 @@ func TestUpgradeMistakes(t *testing.T) {
 
 	if code, _, stderr := u.newer.run(t, propose("shop-2", "--wait", "1ms")...); code != 1 ||
 		!strings.Contains(stderr, "has not switched to shop-2 after 1ms, and the proposal remains pending: "+
-			"it is confirmed by 0 of 1 listeners") {
+			"the proposal is confirmed by 0 of 1 listeners") {
 		t.Errorf("status %d, %s", code, stderr)
 	}
 	mistake("the pending upgrade is to shop-2 (proposed in block 1), not shop-3: nothing was confirmed",

@@ -32,7 +32,7 @@ func (d Dir) OpenStopped(ctx context.Context) (*blockstore.Reader, error) {
 // StoredGenesis returns the hash of block 0 in r. It returns an error if that block does not match the genesis file.
 func (d Dir) StoredGenesis(r *blockstore.Reader) (block.Hash, error) {
 	if r.Empty() {
-		return block.Hash{}, errors.New("the directory contains no chain")
+		return block.Hash{}, errors.New("the data directory contains no chain")
 	}
 	stored, err := r.Block(0)
 	if err != nil {
@@ -41,7 +41,8 @@ func (d Dir) StoredGenesis(r *blockstore.Reader) (block.Hash, error) {
 	have := stored.Hash()
 	want, err := d.Binary.GenesisHash(d.Genesis, r)
 	if err == nil && have != want {
-		err = fmt.Errorf("the directory belongs to another chain: its genesis is %s, the genesis file's is %s", have,
+		err = fmt.Errorf("the data directory belongs to another chain: the stored genesis hash is %s, but the "+
+			"genesis file has the hash %s", have,
 			want)
 	}
 	return have, err
@@ -77,7 +78,7 @@ func (d Dir) Tail(ctx context.Context) (Tail, error) {
 	if errors.Is(err, blockstore.ErrInUse) {
 		s, err := admin.Status(ctx, d.Path)
 		if errors.Is(err, admin.ErrNoNode) {
-			return Tail{}, fmt.Errorf("%s is in use by a node that is still starting: stop it first", d.Path)
+			return Tail{}, fmt.Errorf("%s is in use by a node that is still starting: stop the node first", d.Path)
 		}
 		return TailOf(&s), err
 	}

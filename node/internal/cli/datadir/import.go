@@ -35,8 +35,7 @@ func (d Dir) Import(ctx context.Context, read func(*archive.Importer) error) (s 
 		return s, fmt.Errorf("%w: create an export with `block export --state` on a running node", err)
 	} else if err != nil {
 		if im.Height() > 0 {
-			return s, fmt.Errorf("%w; %s has blocks up to %d: import a complete file of the same chain, "+
-				"or choose another directory",
+			return s, fmt.Errorf("%w; %s has blocks up to %d: import a complete file of the same chain",
 				err, d.Path, im.Height())
 		}
 		return s, err

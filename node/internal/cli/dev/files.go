@@ -52,7 +52,8 @@ func (s *session) prepare(ctx context.Context) error {
 	}
 	for _, cfg := range configs {
 		if err := launch.CheckPorts(ctx, cfg.Raftify.BindPort, 1); err != nil {
-			return fmt.Errorf("%w; the chain in %s needs this port, so stop the program that uses it", err, s.opts.Dir)
+			return fmt.Errorf("%w; the chain in %s needs this port: stop the program that is listening there",
+				err, s.opts.Dir)
 		}
 	}
 	if err := s.checkData(ctx, g, configs[0]); err != nil {

@@ -118,7 +118,7 @@ func (d *Diagnosis) checkOwnPorts(ctx context.Context, files *config.Node) {
 	if err := errors.Join(errs...); err != nil {
 		d.add(api.LevelCritical, c.ID, "cannot listen: %s", admin.OneLine(err))
 	} else {
-		d.add(api.LevelWarning, c.ID, "not running, and its ports are free: start it to test the connections to it")
+		d.add(api.LevelWarning, c.ID, "not running, and its ports are free: start the node to test its connections")
 	}
 }
 
@@ -176,8 +176,8 @@ func (d *Diagnosis) checkBackups(ctx context.Context, n *operator.Node) {
 // addRecipient warns if a running node's backup.recipient differs from the one in the local config file.
 func (d *Diagnosis) addRecipient(id string, c *api.Diagnostics, local *config.Config) {
 	if want := api.BackupKeyID(local.Backup.Recipient); c.BackupKey != want {
-		d.add(api.LevelWarning, id+" backup", "backup.recipient differs from the config file of %s (key %s, here %s): "+
-			"set the same recipient on all nodes, and run `baton reload` on each", local.ID,
+		d.add(api.LevelWarning, id+" backup", "backup.recipient differs from the config file of %s (this node uses "+
+			"key %s, the file specifies %s): reload all nodes with the same recipient", local.ID,
 			cmp.Or(c.BackupKey, "none"), cmp.Or(want, "none"))
 	}
 }
@@ -252,5 +252,5 @@ func (d *Diagnosis) recommend(timeout time.Duration, performance int) {
 		level = api.LevelWarning
 	}
 	d.add(level, "timing", "raftify.performance should be at least %d on all nodes, for a round trip of %s and an "+
-		"fsync of %s; it is %d", d.Performance, health.Length(d.rtt), health.Length(d.fsync), performance)
+		"fsync of %s (currently %d)", d.Performance, health.Length(d.rtt), health.Length(d.fsync), performance)
 }

@@ -26,7 +26,7 @@ func Group(use, short string, subs ...*cobra.Command) *cobra.Command {
 		// For an unknown subcommand, report the subcommand instead of complaining about its flags.
 		FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			what := "no command"
+			what := "missing command"
 			if len(args) > 0 {
 				what = fmt.Sprintf("unknown command %q", args[0])
 			}
@@ -35,6 +35,16 @@ func Group(use, short string, subs ...*cobra.Command) *cobra.Command {
 	}
 	g.AddCommand(subs...)
 	return g
+}
+
+// WithUsage returns check with the command's usage line added to its errors, so that they name the expected arguments.
+func WithUsage(check cobra.PositionalArgs) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if err := check(cmd, args); err != nil {
+			return fmt.Errorf("%s %w; usage: %s", cmd.Name(), err, cmd.UseLine())
+		}
+		return nil
+	}
 }
 
 // AddJSON adds the --json flag, which every command that prints data supports.

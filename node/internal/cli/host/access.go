@@ -133,7 +133,7 @@ func checkUser(c *config.Config, name string, read, write []string) (as string, 
 		}
 	}
 	if err := asUser(u, groups, func() error { return tryAccess(read, write, dataDir) }); err != nil {
-		return "", fmt.Errorf("as the user %s: %w; use chown or chmod", as, err)
+		return "", fmt.Errorf("as the user %s: %w; grant that user access with chown or chmod", as, err)
 	}
 	return as, nil
 }

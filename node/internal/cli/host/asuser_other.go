@@ -13,7 +13,8 @@ import (
 // credentials.
 func asUser(u *user.User, _ []string, f func() error) error {
 	if u.Uid != strconv.Itoa(os.Geteuid()) {
-		return errors.New("run the command as that user")
+		return errors.New("cannot check access for another user on this operating system: run the command as the " +
+			"service user")
 	}
 	return f()
 }

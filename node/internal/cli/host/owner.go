@@ -27,7 +27,8 @@ func RefuseRoot(c *config.Config) error {
 	info, err := os.Stat(ExistingDir(c.Paths().DataDir))
 	if name := s.Value("User"); name != "" && name != "root" && os.Geteuid() == 0 && err == nil &&
 		info.Sys().(*syscall.Stat_t).Uid != 0 {
-		return fmt.Errorf("root would leave files that the user %s cannot open: run `systemctl start %s`", name, s.Unit)
+		return fmt.Errorf("running the node as root would create files that the user %s cannot open: run `systemctl "+
+			"start %s`", name, s.Unit)
 	}
 	return nil
 }

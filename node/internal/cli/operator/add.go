@@ -52,7 +52,8 @@ func (n *Node) Add(ctx context.Context, nodes []config.NewNode) ([]Addition, err
 		results[i].ID = x.ID
 		switch m, member := MemberOf(c, x.ID); {
 		case member && !hasHost(m.Addr, x):
-			return nil, fmt.Errorf("%s is a member at %s: choose another id, or use `%s member replace`", x.ID, m.Addr,
+			return nil, fmt.Errorf("%s is already a member at %s: choose another id, or use `%s member replace`",
+				x.ID, m.Addr,
 				n.Binary.Program)
 		case !member && !n.hasInvitedFiles(&status, x):
 			results[i].Changed = true

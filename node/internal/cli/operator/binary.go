@@ -160,7 +160,7 @@ func (b *Binary) GivenGenesis(g *chain.Genesis, text string) (block.Hash, error)
 	noCode := errors.Is(err, chain.ErrNoCode)
 	switch {
 	case text == "" && noCode:
-		return hash, fmt.Errorf("%w; or use --genesis-hash with the hash of block 0, %s", err, WhereGenesisIs)
+		return hash, fmt.Errorf("%w; use --genesis-hash with the hash of block 0, %s", err, WhereGenesisIs)
 	case text == "" || err != nil && !noCode:
 		return hash, err
 	}
@@ -169,7 +169,7 @@ func (b *Binary) GivenGenesis(g *chain.Genesis, text string) (block.Hash, error)
 		return given, fmt.Errorf("--genesis-hash: %w", err)
 	}
 	if !noCode && given != hash {
-		return given, fmt.Errorf("--genesis-hash is %s, but the genesis file's is %s", given, hash)
+		return given, fmt.Errorf("--genesis-hash is %s, but the genesis file has the hash %s", given, hash)
 	}
 	return given, nil
 }

@@ -30,7 +30,7 @@ func (b *Binary) checkBlockZero(ctx context.Context, files *config.Node) (_ bloc
 	zero, err := executor.BlockZero(StoppedDir(paths.DataDir))
 	if files.Genesis.BlockZero.Source == source && err == nil {
 		if stored.height > 0 && stored.zero != nil && stored.zero.Hash() != zero.Hash() {
-			return block.Hash{}, nil, fmt.Errorf(`its "block0" section contradicts block 0 in %s: set "block0": %v`,
+			return block.Hash{}, nil, fmt.Errorf(`the "block0" section contradicts block 0 in %s: set "block0": %v`,
 				paths.DataDir, chain.BlockZeroRecord{Source: source, StateRoot: stored.zero.Header.StateRoot})
 		}
 		if stored.running && stored.height > 0 && stored.genesis != zero.Hash() {
@@ -50,8 +50,8 @@ func (b *Binary) checkBlockZero(ctx context.Context, files *config.Node) (_ bloc
 			return zero.Hash(), []string{edited + ", and differs from the file that the data directory was created " +
 				"with"}, nil
 		}
-		return block.Hash{}, []string{edited + `, and this binary cannot confirm that it describes the node's ` +
-			`block 0: set the "block0" section that the node logs at startup, or stop the node and check again`}, nil
+		return block.Hash{}, []string{edited + `, and this binary cannot confirm that the file describes the node's ` +
+			`block 0: set the "block0" section that the node logs at startup`}, nil
 	}
 	if err != nil {
 		return block.Hash{}, nil, err
@@ -73,8 +73,8 @@ func (b *Binary) checkGenesisFunction(files *config.Node) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf(`the application's Genesis function does not produce the state that the "block0" `+
-		"section of %s records: either the function has changed since `init`, or the file was tampered with; this "+
-		"node cannot start a new chain, and can join only from a stored state", files.Config.Paths().Genesis)}
+		"section of %s records (the function or the file has changed since `init`), so this node cannot start a new "+
+		"chain, and can join only from a stored state", files.Config.Paths().Genesis)}
 }
 
 // storedChain describes the chain in a data directory. It is zero if the directory is empty or unreadable.

@@ -33,7 +33,7 @@ func (n *Node) compareWithCluster(ctx context.Context, files *config.Node, genes
 	out := Comparison{Compared: []string{}, Differences: []string{}}
 	answers, err := Inspect[api.Settings](ctx, n, api.TopicSettings)
 	if err != nil {
-		out.Differences = append(out.Differences, "not compared with the cluster: "+admin.OneLine(err))
+		out.Differences = append(out.Differences, "the config was not compared with the cluster: "+admin.OneLine(err))
 	}
 	cfg := withStoredPeers(files)
 	own := cfg.Settings()
@@ -44,10 +44,11 @@ func (n *Node) compareWithCluster(ctx context.Context, files *config.Node, genes
 		var texts []string
 		switch {
 		case a.ID == cfg.ID && a.Value != nil && a.Value.Tokens != own.Tokens:
-			texts = []string{"api.auth has changed, and needs `baton reload`"}
+			texts = []string{"the api.auth file has changed: run `baton reload`"}
 		case a.ID == cfg.ID:
 		case a.Error == node.KeyRefused:
-			texts = []string{"the key of this node is refused: it was removed or replaced, or has not been added yet"}
+			texts = []string{"the key of this node is refused: the node was removed or replaced, or has not been " +
+				"added yet"}
 		case a.Value != nil:
 			out.Compared = append(out.Compared, a.ID)
 			texts = differences(cfg.ID, &own, a.Value, fatal)
@@ -77,11 +78,13 @@ func differences(self string, own, other *api.Settings, fatal map[string]bool) (
 		}
 	}
 	add(!own.Genesis.IsZero() && own.Genesis != other.Genesis, true, "genesis.json is different")
-	add(own.Performance != other.Performance, false, "raftify.performance is %d, here %d", other.Performance,
+	add(own.Performance != other.Performance, false, "raftify.performance is %d, but %d in the local config",
+		other.Performance,
 		own.Performance)
 	add(own.Performance == other.Performance && own.ElectionTimeoutMs != other.ElectionTimeoutMs, false,
-		"the election timeout is %d ms, here %d ms", other.ElectionTimeoutMs, own.ElectionTimeoutMs)
-	add(own.KickAfterMs != other.KickAfterMs, false, "raftify.kick_after is %d s, here %d s", other.KickAfterMs/1000,
+		"the election timeout is %d ms, but %d ms in the local config", other.ElectionTimeoutMs, own.ElectionTimeoutMs)
+	add(own.KickAfterMs != other.KickAfterMs, false, "raftify.kick_after is %d s, but %d s in the local config",
+		other.KickAfterMs/1000,
 		own.KickAfterMs/1000)
 	add(other.AppSection && !own.AppSection, false, "the config has an app section, but the local config does not")
 	add(own.Tokens != "" && other.Tokens == "", false, "the API does not require a token, but the local config does")

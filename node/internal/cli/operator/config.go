@@ -73,7 +73,7 @@ func (n *Node) CheckRestart(ctx context.Context, id string) error {
 		_, err = host.CheckAccess(ctx, n.ConfigFile, cfg, "")
 	}
 	if err != nil {
-		return fmt.Errorf("it could not start again: %w", err)
+		return fmt.Errorf("the node would fail to restart: %w", err)
 	}
 	return nil
 }
@@ -194,10 +194,12 @@ func (b *Binary) checkChange(ctx context.Context, file string, old, next *config
 		return len(files) > 0
 	}
 	if old != nil && old.HasData() && !next.HasData() {
-		errs = append(errs, fmt.Errorf("the data is in %s: stop the node, and move it first", old.Paths().DataDir))
+		errs = append(errs, fmt.Errorf("the node's data is still in %s: move the directory first, while the node is "+
+			"stopped", old.Paths().DataDir))
 	}
 	if old != nil && hasState(old) && !hasState(next) {
-		errs = append(errs, fmt.Errorf("the node needs its files %s/%s.*: stop it, and move them first",
+		errs = append(errs, fmt.Errorf("the node needs its files %s/%s.*: move the files first, while the node is "+
+			"stopped",
 			old.Paths().MetaDir, old.ID))
 	}
 	return errors.Join(errs...)

@@ -92,8 +92,7 @@ func (n *Node) awaitVote(ctx context.Context, id string, limit time.Duration) (a
 			return members, err
 		case !time.Now().Before(end):
 			return members, fmt.Errorf(
-				"%s is still not a voter after %v; the cluster will keep trying: check that the node is running, and "+
-					"read its log",
+				"%s is still not a voter after %v (the cluster will keep trying): check that node's log",
 				id, limit)
 		case !wait.Sleep(ctx, PollInterval):
 			return members, ctx.Err()

@@ -41,7 +41,7 @@ func (n *Node) Move(ctx context.Context, host string, force bool) (move *config.
 func (n *Node) announceMove(ctx context.Context, move *config.Move, force bool) error {
 	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error {
 		if err := health.MayStop(c, move.ID); err != nil && !force {
-			return fmt.Errorf("%w; use --force if the chain may stall during the move", err)
+			return fmt.Errorf("%w; use --force to accept that the chain stalls during the move", err)
 		}
 		return nil
 	})

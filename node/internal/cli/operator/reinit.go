@@ -51,7 +51,7 @@ func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult
 	}
 	res.DataDir, err = filepath.EvalSymlinks(cfg.Paths().DataDir)
 	if err != nil {
-		return res, fmt.Errorf("data_dir: %w; if the directory does not exist, just start the node", err)
+		return res, fmt.Errorf("data_dir: %w; if the directory does not exist, start the node", err)
 	}
 	var own localHistory
 	if !opts.Force {
@@ -72,15 +72,15 @@ func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult
 		}
 	}
 	if res.UniqueHistory != "" && opts.Delete {
-		return res, fmt.Errorf("kept the data directory, because it may contain the last copy of %s: copy its "+
-			"contents elsewhere, and add --force", res.UniqueHistory)
+		return res, fmt.Errorf("refusing to delete the data directory, which may contain the last copy of %s: copy "+
+			"the contents elsewhere before you add --force", res.UniqueHistory)
 	}
 	precious := append(cfg.Files(), cfg.Paths().MetaDir, n.ConfigFile)
 	// Protect the SQL index too. It may contain blocks that all nodes have pruned, and payments that have not yet been
 	// delivered to a webhook.
 	index, err := cfg.SQLiteFile()
 	if err != nil {
-		return res, fmt.Errorf("kept the data directory, because it may contain the index: %w", err)
+		return res, fmt.Errorf("refusing to reset the data directory, which may contain the index: %w", err)
 	}
 	if _, err := os.Stat(index); err == nil {
 		precious = append(precious, index)
@@ -133,7 +133,7 @@ func (n *Node) uniqueOnReplica(ctx context.Context, own localHistory) string {
 	}
 	c, err := n.upstreamStatus(ctx)
 	if err != nil {
-		return fmt.Sprintf("its blocks (cannot query the processors: %s)", admin.OneLine(err))
+		return fmt.Sprintf("this replica's blocks (cannot query the processors: %s)", admin.OneLine(err))
 	}
 	return own.unique(c)
 }
@@ -180,13 +180,13 @@ func (n *Node) checkDataUnneeded(ctx context.Context, own localHistory) (unique 
 	})
 	switch {
 	case errors.Is(err, errLastCopy):
-		return "", fmt.Errorf("kept the data directory, because %w of %s: run the node until another member has "+
-			"fetched them, or use --force if they may be lost", err, unique)
+		return "", fmt.Errorf("%w of %s: run the node until another member has fetched that history (--force accepts "+
+			"the loss)", err, unique)
 	case errors.Is(err, errPaused):
-		return "", fmt.Errorf("kept the data directory: %w", err)
+		return "", fmt.Errorf("refusing to reset the data directory: %w", err)
 	case err != nil:
-		return "", fmt.Errorf("kept the data directory, because the cluster may need it: %w; if the majority is "+
-			"lost, use `%s recover`; use --force only if the data is worthless", err, n.Binary.Name)
+		return "", fmt.Errorf("refusing to reset the data directory, which the cluster may need: %w; if the majority "+
+			"is permanently lost, use `%s recover`", err, n.Binary.Name)
 	}
 	return unique, nil
 }
@@ -203,11 +203,11 @@ func (h localHistory) mayReinit(c *api.Cluster) (unique string, err error) {
 }
 
 // errLastCopy is returned when a member's data directory contains history that the other members lack.
-var errLastCopy = errors.New("it may contain the last copy")
+var errLastCopy = errors.New("refusing to reset the data directory, which may contain the last copy")
 
 // errPaused is returned when a member could not rejoin with an empty data directory because membership changes are
 // paused.
-var errPaused = errors.New("no node can join during the pause")
+var errPaused = errors.New("no node can join while membership changes are paused")
 
 // mayBeginAgain returns nil if the cluster can do without the vote of member id, and the member would be able to
 // rejoin with an empty data directory.
@@ -223,7 +223,7 @@ func mayBeginAgain(c *api.Cluster, id string) error {
 	case c.Leader == "":
 		return errors.New("the cluster has no leader")
 	case c.PausedUntil > 0:
-		return fmt.Errorf("%w, until %s: resume first", errPaused, health.Date(c.PausedUntil))
+		return fmt.Errorf("%w (until %s): run `resume` first", errPaused, health.Date(c.PausedUntil))
 	}
 	return nil
 }
@@ -243,7 +243,8 @@ func emptyDir(dir string, remove bool, precious ...string) (kept string, err err
 		resolved, _ := filepath.EvalSymlinks(path) // "" for a path that does not exist
 		for at, _ := filepath.Abs(cmp.Or(resolved, path)); at != filepath.Dir(at); at = filepath.Dir(at) {
 			if other, err := os.Stat(at); err == nil && os.SameFile(info, other) {
-				return "", fmt.Errorf("the data directory %s also contains %s: move it elsewhere first", dir, path)
+				return "", fmt.Errorf("the data directory %s also contains %s: move that path out of the directory "+
+					"first", dir, path)
 			}
 		}
 	}
@@ -264,7 +265,8 @@ func emptyDir(dir string, remove bool, precious ...string) (kept string, err err
 		kept = fmt.Sprint(first, "-", n)
 	}
 	if err := os.Rename(dir, kept); err != nil {
-		return "", fmt.Errorf("%w; if it is a mount point, copy its contents elsewhere and use --delete", err)
+		return "", fmt.Errorf("%w; if the data directory is a mount point, use --delete after copying the contents "+
+			"elsewhere", err)
 	}
 	if err := os.Mkdir(dir, info.Mode().Perm()); err != nil && !errors.Is(err, fs.ErrExist) {
 		return kept, err

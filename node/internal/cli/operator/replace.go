@@ -73,20 +73,21 @@ func mayReplace(c *api.Cluster, next config.NewNode, force bool) error {
 		if needed == nil || force {
 			return nil
 		}
-		return fmt.Errorf("%w; use --force if the chain may stall until %s runs with its new files", needed, m.ID)
+		return fmt.Errorf("%w; use --force to accept that the chain stalls until %s runs with its new files",
+			needed, m.ID)
 	}
 	// Every member reports missing history, so it says nothing about this machine.
 	faulty := slices.ContainsFunc(m.Problems, func(p api.Problem) bool { return p.Reason != api.ReasonHistoryMissing })
 	healthy := m.Alive && health.Fresh(m) && m.Ready && !m.Stopping && !faulty
 	if healthy && next.Host != "" && !force {
-		return fmt.Errorf("%s is running and healthy: check --id; stop that node first, or use --force to lock it "+
-			"out immediately. For a new key on the same machine, leave out --host", health.Name(m.ID, m.Addr))
+		return fmt.Errorf("%s is running and healthy: stop that node before you replace its machine (--force locks "+
+			"the node out immediately)", health.Name(m.ID, m.Addr))
 	}
 	if err := mayBeginAgain(c, next.ID); err != nil || next.Host == "" {
 		return err // a member that keeps its machine also keeps its blocks
 	}
 	if err := health.MayLoseBlocks(c, next.ID); err != nil {
-		return fmt.Errorf("%w, or use --force if they may be lost", err)
+		return fmt.Errorf("%w (--force accepts the loss)", err)
 	}
 	return nil
 }
@@ -108,8 +109,8 @@ func (n *Node) admitNeededVoter(ctx context.Context, x config.JoinResult) error 
 	if slices.ContainsFunc(own.Members, func(m api.Member) bool { return m.PublicKey == x.PublicKey }) {
 		return nil
 	}
-	return fmt.Errorf("%w; if `%s member list` shows the key %s on any member, start %s with the new files, and "+
-		"otherwise repeat the command with another --out", err, n.Binary.Program, x.PublicKey, x.ID)
+	return fmt.Errorf("%w; the key of %s may have been replaced anyway: use the new files only if `%s member list` "+
+		"shows the key %s on any member", err, x.ID, n.Binary.Program, x.PublicKey)
 }
 
 // transferFrom transfers leadership to another voter if member id is the leader.

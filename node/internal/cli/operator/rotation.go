@@ -28,8 +28,8 @@ func (n *Node) PrepareRotation(ctx context.Context, forRoot bool) (req api.Rotat
 // with a root key.
 func CheckSerial(req *api.RotationRequest) error {
 	if now, serial := time.Now(), req.Grant.Serial; serial > uint64(now.Add(24*time.Hour).Unix()) {
-		return fmt.Errorf("the request's serial %d is more than a day ahead of this machine's time, %d: check the "+
-			"clocks, and whether the node is compromised", serial, now.Unix())
+		return fmt.Errorf("the request's serial %d is more than a day ahead of this machine's time, %d, so the node "+
+			"may be compromised: check the clocks", serial, now.Unix())
 	}
 	return nil
 }
@@ -50,8 +50,8 @@ func AddSignature(req *api.RotationRequest, signature []byte) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("the signature matches no root key of the chain %s: it must be a raw 64-byte Ed25519 signature "+
-		"of the file that --bytes wrote for this request, not of its hash", req.ChainID)
+	return fmt.Errorf("the signature matches no root key of the chain %s: want a raw 64-byte Ed25519 signature of "+
+		"the file that --bytes wrote for this request, not of its hash", req.ChainID)
 }
 
 // RotateProcessor switches the chain to the processor key in a signed request. It returns all processor keys of the

@@ -157,8 +157,7 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Re
 		return refusing[0]
 	}
 	return criticalStatus("NO ANSWER: "+admin.OneLine(cmp.Or(errors.Join(errs...), ctx.Err(), os.ErrInvalid)),
-		"Check that the node is running; if it has exited, its log says why. If its data volume is missing or was "+
-			"mounted late, mount it and restart the node. Or query another node with --api.")
+		"Check that the node is running. If the data volume was missing at startup, mount it and restart the node.")
 }
 
 func criticalStatus(text, next string) Report {

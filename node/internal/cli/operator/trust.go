@@ -167,7 +167,7 @@ func (f KeysFile) Rotations() ([]block.Rotation, error) {
 		err = json.Unmarshal(data, &keys)
 	}
 	if err == nil && len(keys.Keys) == 0 {
-		err = fmt.Errorf("%s is not a response of /v1/keys", f)
+		err = fmt.Errorf("%s does not contain a response from /v1/keys", f)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--keys: %w", err)

@@ -48,7 +48,7 @@ func (n *Node) AwaitVersion(ctx context.Context, now api.Upgrade, version string
 // upgradeWaitsFor explains in one line what a pending proposal is waiting for.
 func upgradeWaitsFor(p *api.UpgradeProposal) string {
 	if p.Phase == api.PhaseConfirming {
-		return fmt.Sprintf("it is confirmed by %d of %d listeners and %d of %d approvers", p.Listeners.Have,
+		return fmt.Sprintf("the proposal is confirmed by %d of %d listeners and %d of %d approvers", p.Listeners.Have,
 			p.Listeners.Need, p.Approvers.Have, p.Approvers.Need)
 	}
 	var parts []string

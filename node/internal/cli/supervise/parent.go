@@ -47,7 +47,7 @@ func Attach(quit func()) (*Parent, error) {
 	out, in := os.NewFile(toSupervisor, "to supervisor"), os.NewFile(fromSupervisor, "from supervisor")
 	for _, f := range []*os.File{out, in} {
 		if info, err := f.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
-			return nil, fmt.Errorf("no supervisor: descriptors %d and %d are not its pipes", toSupervisor,
+			return nil, fmt.Errorf("no supervisor: descriptors %d and %d are not pipes to a supervisor", toSupervisor,
 				fromSupervisor)
 		}
 	}

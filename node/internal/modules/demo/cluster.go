@@ -46,7 +46,7 @@ func newCluster(ctx context.Context, opts Options, files config.InitOptions) (_ 
 	if base == 0 {
 		base, err = launch.FindPorts(ctx, files.Nodes)
 	} else if err = launch.CheckPorts(ctx, base, files.Nodes); err != nil {
-		err = fmt.Errorf("--base-port %d: %w; use another port, or omit --base-port to select free ports", base, err)
+		err = fmt.Errorf("--base-port %d: %w; omit --base-port to select free ports", base, err)
 	}
 	if err != nil {
 		return nil, err
