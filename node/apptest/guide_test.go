@@ -19,17 +19,16 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// This file contains the Go code from TESTING.md and from the section on external data in STATE.md. In the guides, "…"
-// stands for any number of lines.
+// This file contains the Go code from the sections on external data and testing in STATE.md. In the guide, "…" stands
+// for any number of lines.
 func TestGuideHasThisCode(t *testing.T) {
-	testingGuide, errTesting := os.ReadFile("../docs/TESTING.md")
-	stateGuide, errState := os.ReadFile("../docs/STATE.md")
+	guide, errGuide := os.ReadFile("../docs/STATE.md")
 	source, errSource := os.ReadFile("guide_test.go")
-	if err := errors.Join(errTesting, errState, errSource); err != nil {
+	if err := errors.Join(errGuide, errSource); err != nil {
 		t.Fatal(err)
 	}
-	checkSnippets(t, testingGuide, source)
-	checkSnippets(t, regexp.MustCompile(`(?s)\n## External data.*?\n## `).Find(stateGuide), source)
+	checkSnippets(t, regexp.MustCompile(`(?s)\n## Testing\n.*?\n## `).Find(guide), source)
+	checkSnippets(t, regexp.MustCompile(`(?s)\n## External data.*?\n## `).Find(guide), source)
 }
 
 // checkSnippets checks that guide contains Go code, and that all of it appears in source.
