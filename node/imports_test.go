@@ -2,33 +2,41 @@ package node
 
 import (
 	"go/build"
-	"os"
 	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
 )
 
-// TestImportsRunDownwards verifies that each package in the layer diagram of ARCHITECTURE.md imports only packages from
-// lower layers. Every component of a node must appear in the diagram, so that none escapes the check.
+// TestImportsRunDownwards verifies that each of a node's components imports only packages from lower layers. Every
+// component must appear in the table, so that none escapes the check.
 func TestImportsRunDownwards(t *testing.T) {
-	text, err := os.ReadFile("docs/ARCHITECTURE.md")
-	if err != nil {
-		t.Fatal(err)
+	// The highest layer comes first. Paths are relative to this directory.
+	layers := [][]string{
+		{".", "internal/modules/index", "internal/modules/bridge", "internal/backup", "internal/admin/admintest"},
+		{"internal/replica"},
+		{"internal/base", "internal/recovery", "internal/history"},
+		{"internal/server"},
+		{"client", "internal/admin", "internal/schema", "internal/server/statuspage"},
+		{"internal/submit", "internal/reads", "internal/catchup", "internal/cluster"},
+		{"internal/catchup/repair", "client/keyfile"},
+		{"internal/execution", "internal/archive"},
+		{"internal/health", "internal/transport/peerapi", "internal/catchup/statesync"},
+		{"internal/execution/mempool", "internal/transport/peer", "internal/transport/httpserver", "internal/consensus"},
+		{"chain", "internal/consensus/keyring", "internal/consensus/trace"},
+		{"internal/consensus/replication", "internal/transport/fairshare", "internal/pubsub", "internal/codec"},
+		{"api", "internal/hedge"},
 	}
 	depth := map[string]int{}
-	for i, layer := range regexp.MustCompile(`(?m)^    \| (.+)$`).FindAllStringSubmatch(string(text), -1) {
-		for name := range strings.FieldsSeq(layer[1]) {
-			depth[strings.TrimSuffix("node/"+name, "/node")] = i
+	for i, layer := range layers {
+		for _, name := range layer {
+			depth[strings.TrimSuffix("node/"+name, "/.")] = i
 		}
-	}
-	if depth["node/internal/consensus/replication"] == 0 {
-		t.Fatal("ARCHITECTURE.md has no layers")
 	}
 	notComponent := regexp.MustCompile(`/internal/(cli|e2e|launch|modules|sim|storetest)\b`)
 	for path := range strings.FieldsSeq(goTool(t, "list", "./internal/...")) {
 		if _, ok := depth[strings.TrimPrefix(path, "github.com/baton-ha/baton/")]; !ok && !notComponent.MatchString(path) {
-			t.Errorf("%s is in no layer of ARCHITECTURE.md", path)
+			t.Errorf("%s is missing from the table of layers", path)
 		}
 	}
 	for name, own := range depth {
