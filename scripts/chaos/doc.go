@@ -10,7 +10,7 @@
 //	hosts (sandbox) -- packets (fabric) -- hosts         baton-chaos
 //	   |                                                   |- load      payments, reads, their history
 //	   `- baton run (cluster) <--- HTTP -------------------|- nemesis   faults
-//	                                                       |- judge     verdicts
+//	                                                       |- checker   verdicts
 //	                                                       `- report
 //
 // A run fails if any of the following happens:

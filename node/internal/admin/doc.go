@@ -3,10 +3,8 @@
 //
 // A node opens the socket with [Listen], and commands send requests to it with [Call].
 //
-// The subpackages implement the node's side of the administrative commands: archive writes and reads exports, backup
+// Other packages implement the node's side of the administrative commands: archive writes and reads exports, backup
 // saves a chain to a backup store and reads it back, recovery restarts a cluster that has lost its majority, health
 // diagnoses a cluster, and history records its events. Procedures that only the command line uses are in
 // node/internal/cli.
-//
-// These packages exist for baton's own commands. Their API may change in any release.
 package admin

@@ -47,6 +47,4 @@
 // The loop sends the election's hard state and the blocks through the same write queue, so they reach the disk in the
 // order in which they were produced (R1). A [Marker] outside the data directory detects when that directory is a stale
 // copy (R3).
-//
-// The package is exported for auditors, simulators and commands. It may change in any release.
 package consensus

@@ -1,5 +1,4 @@
-// Package admintest serves a real admin socket without running a node. It exists for the tests of commands, which
-// cannot import the server package because it is internal to node.
+// Package admintest serves a real admin socket without running a node. It exists for the tests of commands.
 package admintest
 
 import (
