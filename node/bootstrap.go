@@ -85,7 +85,7 @@ func (c *Config) writePermission() error {
 		err = blockstore.ReplaceFile(c.disk(), c.permissionFile(), blockstore.PermissionText)
 	}
 	if err != nil {
-		return fmt.Errorf("store the permission to bootstrap: %w", err)
+		return fmt.Errorf("store bootstrap permission: %w", err)
 	}
 	return nil
 }
@@ -119,8 +119,7 @@ func (n *Node) checkFirstState() error {
 			chain.ErrNoCode, st.ChainVersion(), strings.Join(n.ex.CodeVersions(), ", "))
 	}
 	return fmt.Errorf(`%w: the application's Genesis function no longer produces the state that the "block0" section `+
-		"records; only if `status` reaches every node and all are at height 0: stop the nodes, delete that section "+
-		"from every copy of the genesis file, move the data directories aside, start the nodes, and run `bootstrap`",
+		"records; see \"Block 0 has changed\" in TROUBLESHOOTING.md",
 		chain.ErrBadGenesis)
 }
 

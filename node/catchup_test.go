@@ -352,7 +352,7 @@ func TestBlockModeWithoutBlocks(t *testing.T) {
 		c.cfgs[2].Sync.Mode, c.cfgs[2].Logger = settings.ModeBlock, zerolog.New(log)
 		c.start(2)
 		c.until("it says what is wrong", func() bool {
-			return log.has("set sync.pin on an approver, or set sync.mode to state on any other node")
+			return log.has("peer has pruned blocks that this node needs")
 		})
 		if h := c.nodes[2].finals.Height(); h >= 20 {
 			t.Errorf("it is at height %d", h)

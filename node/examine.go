@@ -34,7 +34,7 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 		// report the stall even if no client is waiting
 		if errors.Is(err, keyring.ErrMissing) && n.view.Load().Leading {
 			problems = append(problems,
-				health.NewProblem(api.ReasonCommitStalled, "it is the leader but cannot sign blocks"))
+				health.NewProblem(api.ReasonCommitStalled, "this node is the leader but cannot sign blocks"))
 		}
 	}
 	if err := n.agent.Check(); err != nil {
@@ -51,7 +51,7 @@ func (x *examination) Examine(now time.Time) []api.Problem {
 		}
 		if text := n.genesisCheck.Mismatch(m.ID); text != "" && f.Links[m.ID].Connected {
 			problems = append(problems,
-				health.NewProblem(api.ReasonChainMismatch, "%s (that machine is %s)", text, m.Addr))
+				health.NewProblem(api.ReasonChainMismatch, "%s (peer address: %s)", text, m.Addr))
 		}
 	}
 	if _, found := health.Find(problems, api.ReasonCommitStalled, api.ReasonSyncStalled, api.ReasonNoLeader); found {
@@ -130,7 +130,7 @@ func (n *Node) Ready() error {
 	}
 	switch {
 	case v.LeaderHeight > h+base.ReadyLag:
-		return fmt.Errorf("%d blocks behind the leader", v.LeaderHeight-h)
+		return fmt.Errorf("this node is %d blocks behind the leader", v.LeaderHeight-h)
 	case isStuck && v.LeaderHeight > h && !v.Leading:
 		return errors.New(stuck.Text)
 	}

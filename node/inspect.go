@@ -162,8 +162,8 @@ func (uncounted) Inc() {}
 
 // Error strings that can appear in the results of [Config.InspectPeers].
 const (
-	NotRunning = "it is not running"          // reported for the local node
-	KeyRefused = "it rejects this node's key" // for a peer that does not admit this node
+	NotRunning = "the node is not running"          // reported for the local node
+	KeyRefused = "the peer rejects this node's key" // for a peer that does not admit this node
 )
 
 // InspectPeers is like [Node.Inspect], but for a node that is not running. It connects to the peers with the node's

@@ -100,7 +100,7 @@ func (n *loopObserver) Event(e replication.Event) {
 		about(n.log.Error()).Str("leader", string(e.Peer)).
 			Msg("failed to reproduce the leader's block; not acknowledging any more blocks in this term")
 		n.base.Monitor.Note("refused", health.NewProblem(api.ReasonNondeterminism,
-			"it computed a different result from the leader %s for block %d",
+			"this node computed a different result from the leader %s for block %d",
 			e.Peer, e.Ref.Height), execution.TroubleLasts)
 	case replication.EventSnapshotInstalled:
 		about(n.log.Info()).Uint64("term", uint64(e.CTerm)).

@@ -50,7 +50,7 @@ func TestOtherGenesisIsToldOf(t *testing.T) {
 				c.lead(0)
 				c.until("it is not ready, and says why", func() bool {
 					err := c.nodes[2].Ready()
-					return err != nil && strings.Contains(err.Error(), "give both the same genesis.json")
+					return err != nil && strings.Contains(err.Error(), "install the same genesis.json")
 				})
 				c.until("the others are", func() bool { return c.nodes[0].Ready() == nil && c.nodes[1].Ready() == nil })
 			})

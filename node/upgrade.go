@@ -95,8 +95,8 @@ func (n *Node) CancelUpgrade(ctx context.Context) error {
 	}
 	if p := n.finals.State().Proposal(); p != nil && p.Version == n.wanted.Get() {
 		return api.Rejected(fmt.Sprintf(
-			"upgrade.to is set to version %s, so the leader would propose it again: change the setting on all nodes, "+
-				"reload them, and then cancel", p.Version))
+			"upgrade.to is set to version %s, so the leader would propose it again: first change upgrade.to on all "+
+				"nodes and reload them", p.Version))
 	}
 	return n.submitUpgrade(ctx, chain.UpgradeMessage{Type: chain.CancelUpgrade})
 }

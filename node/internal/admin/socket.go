@@ -24,9 +24,9 @@ const (
 var (
 	// ErrNoNode is returned when no process is serving the admin socket in a data directory. Either the node is not
 	// running, or it uses a different data directory.
-	ErrNoNode = errors.New("no node serves the admin socket")
+	ErrNoNode = errors.New("no node is listening on the admin socket")
 	// ErrInUse is returned when another process serves the admin socket of a data directory.
-	ErrInUse = errors.New("another process serves the admin socket")
+	ErrInUse = errors.New("another process is listening on the admin socket")
 )
 
 // Listen listens on the admin socket in dataDir, even if that path exceeds the length limit of a socket address. It

@@ -38,9 +38,9 @@ type Range struct {
 
 var (
 	// ErrNothing is returned when the range contains no final block.
-	ErrNothing = errors.New("no final block in that range")
+	ErrNothing = errors.New("no final block in the requested range")
 	// ErrNoState is returned when no state is stored in the range.
-	ErrNoState = errors.New("no state is stored in that range")
+	ErrNoState = errors.New("no state is stored in the requested range")
 
 	errNotSigned = errors.New("block is not signed by the processor key, or does not link to its parent")
 )
@@ -72,8 +72,8 @@ func newPlan(src Source, r Range) (p plan, err error) {
 	}
 	for _, d := range src.Detached() {
 		if !r.State && d.Contains(p.head.From) {
-			return p, fmt.Errorf("%w: a gap separates blocks %v from the latest blocks; to export them, stop the node "+
-				"and pass --from %d", blockstore.ErrPruned, d, p.head.From)
+			return p, fmt.Errorf("%w: a gap separates blocks %v from the latest blocks; export the older range from "+
+				"the stopped node with --from %d", blockstore.ErrPruned, d, p.head.From)
 		}
 	}
 	if p.head.To, err = newest(src, r.To); err != nil {
@@ -104,8 +104,7 @@ func newPlan(src Source, r Range) (p plan, err error) {
 		return p, fmt.Errorf("block %d: the first stored block is %d: %w", r.From, base, blockstore.ErrPruned)
 	case p.head.From < base:
 		return p, fmt.Errorf(
-			"blocks below %d are pruned, and the later ones cannot be executed without them; export with the "+
-				"state (--state): %w",
+			"blocks below %d are pruned, so the export must include a state (--state): %w",
 			base, blockstore.ErrPruned)
 	}
 	if p.head.To < p.head.From {

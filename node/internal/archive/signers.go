@@ -29,7 +29,7 @@ func StoredSigners(src Source, first block.Signers, upTo block.Height) (block.Si
 	}
 	var damage error
 	if base := src.Base(); from < base {
-		damage = fmt.Errorf("read the processor keys: no state is intact: %w", blockstore.ErrPruned)
+		damage = fmt.Errorf("read the processor keys: no intact state checkpoint found: %w", blockstore.ErrPruned)
 		from = base
 	}
 	for h := from; h <= min(upTo, src.Committed().Height); h++ {

@@ -75,8 +75,8 @@ func (r *Restore) checkUndone(ctx context.Context) (block.Height, error) {
 	if r.state.Height() < from || r.opts.AcceptUndone {
 		return from, nil
 	}
-	return 0, fmt.Errorf("blocks %d to %d: %w, as %s shows: restore the later cluster's prefix or, if it has none, "+
-		"use `--to %d` (only `--force undone` brings the blocks back)",
+	return 0, fmt.Errorf("blocks %d to %d: %w, as %s shows; restore the later cluster's prefix, or use `--to %d` if "+
+		"there is no such prefix (see \"Undone blocks\" in BACKUP.md)",
 		from, r.state.Height(), ErrUndone, evidence, from-1)
 }
 

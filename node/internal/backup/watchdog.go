@@ -11,7 +11,8 @@ import (
 // next run until then. The timeout leaves room for the fsync of a large state on a network volume.
 const stallTimeout = 30 * time.Minute
 
-var errStalled = fmt.Errorf("no data has moved between the node and the backup store for %v", stallTimeout)
+var errStalled = fmt.Errorf("backup stalled: no data transferred between the node and the backup store for %v",
+	stallTimeout)
 
 // watchedStore resets a watchdog timer whenever a request to the store completes or transfers data.
 type watchedStore struct {

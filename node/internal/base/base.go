@@ -158,7 +158,7 @@ func (b *Base) warnOfMissingRecord() {
 			chain.BlockZeroRecord{Source: source, StateRoot: zero.Header.StateRoot})
 	}
 	b.cfg.Logger.Warn().Msg("the genesis file has no valid block0 section, so an empty node cannot join after the " +
-		"application's Genesis function has changed: in every copy, " + advice)
+		"application's Genesis function has changed; in every copy of the file, " + advice)
 }
 
 // DirError wraps err with the path of the data directory. If the directory is a stale copy, it also suggests the

@@ -103,9 +103,8 @@ func (i *Installer) Pruned(base block.Height, peer string) {
 	i.mu.Unlock()
 	if warn {
 		i.deps.Logger.Error().Str("peer", peer).Uint64("base", uint64(base)).Str("mode", string(i.cfg.Mode)).
-			Msg("peer has pruned blocks that this node needs; if all peers have pruned them, add an archive node " +
-				"to sync.sources, or allow a snapshot install (set sync.pin on an approver, or set sync.mode " +
-				"to state on any other node)")
+			Msg("peer has pruned blocks that this node needs; if all peers have pruned them, see \"Error messages\" " +
+				"in TROUBLESHOOTING.md")
 	}
 	wait.Wake(i.signal)
 }
@@ -172,7 +171,7 @@ func (i *Installer) Run(ctx context.Context) {
 		if r := i.obstacle(); r.cause != nil && !i.mayPass(r.Height) {
 			i.deps.Owner.Fail(fmt.Errorf(`%w; keep the data directory; to continue from a later snapshot, which `+
 				`this node cannot verify, add {"mode": "state", "pin": {"height": %d, "hash": "%s"}} to the sync `+
-				"section of the config; on an approver, pin a block confirmed by the other approvers instead",
+				"section of the config (on a bridge approver, pin only a block that the other approvers confirm)",
 				r.cause, r.Height, r.Hash))
 			return
 		}

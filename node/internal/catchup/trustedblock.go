@@ -44,7 +44,7 @@ func CheckExecuted(store *blockstore.Store, trusted statesync.TrustedBlock, h bl
 	}
 	if lowest := max(installed, store.Base()); trusted.Height < lowest {
 		return fmt.Errorf("%w: the node installed a snapshot at height %d; set sync.pin to a block at height %d or "+
-			"above that the other approvers have, or resync with sync.mode block and a new data_dir",
+			"above that the other approvers have (see \"Restore an approver\" in BRIDGE.md)",
 			ErrNotExecuted, installed, lowest)
 	}
 	have, err := store.TrustedHash(trusted.Height)

@@ -164,8 +164,8 @@ func (p *PeerList) admission(cfg core.Configuration, req api.MemberRequest) (pee
 		case req.Addr != "" || req.PeerAddr != "":
 			return none, fmt.Errorf("an address was given for %s without its key: specify both", req.ID)
 		case !known || before.State == core.AdmissionRemoved:
-			return none, fmt.Errorf("the cluster has no admitted key for %q: specify --key and --addr; use the "+
-				"current key that `key show` prints on that machine, because an older key may have leaked", req.ID)
+			return none, fmt.Errorf("the cluster has no admitted key for %q: specify --key and --addr, using the "+
+				"current key from `key show` on that machine (an older key may have leaked)", req.ID)
 		}
 		return none, nil
 	}
@@ -206,7 +206,7 @@ func peerAddrFromGossip(addr string) (string, error) {
 	}
 	port, err := strconv.ParseUint(text, 10, 16)
 	if err != nil || port == 0 || port == 65535 {
-		return "", fmt.Errorf("want a port from 1 to 65534, not %q", text)
+		return "", fmt.Errorf("port must be a number from 1 to 65534, got %q", text)
 	}
 	return net.JoinHostPort(host, strconv.FormatUint(port+1, 10)), nil
 }

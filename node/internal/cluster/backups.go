@@ -166,7 +166,7 @@ func (b *Backups) Problems(now time.Time) []api.Problem {
 	case r.Error != "":
 		p = health.NewProblem(api.ReasonBackup, "the last backup failed: %s", r.Error)
 	case r.State != "" && age > backupOld:
-		p = health.NewProblem(api.ReasonBackup, "the latest backup that it knows of is %s old", health.Length(age))
+		p = health.NewProblem(api.ReasonBackup, "the latest known backup is %s old", health.Length(age))
 	case r.State == "" && now.Sub(*since) > backupOld:
 		p = health.NewProblem(api.ReasonBackup, "backup.to is set, but no backup has been recorded")
 	case r.StateTime != 0 && stateAge > max(stateOld, stateOldCosts*cost):

@@ -82,7 +82,7 @@ func (g *GenesisCheck) ask(ctx context.Context, id string) bool {
 // compareChains describes the difference between two chain identities for an operator, or returns "" if they are
 // equal.
 func compareChains(own peerapi.ChainIdentity, peer string, other peerapi.ChainIdentity) string {
-	const advice = "the nodes cannot agree on any block: give both the same genesis.json"
+	const advice = "install the same genesis.json on both nodes"
 	switch {
 	case own == other:
 		return ""

@@ -31,7 +31,7 @@ const (
 
 var (
 	errLowSpace = errors.New("low on free space")
-	errNoCode   = errors.New("no code for the next block")
+	errNoCode   = errors.New("this binary lacks the code for the next block")
 )
 
 // ErrNoSpace means that the free disk space has dropped below the reserve, which is a quarter of
@@ -116,7 +116,7 @@ func (h *Health) Impaired() bool { return h.impaired.Load() || h.Stopping() }
 // WhyUnfit returns the reason why this node avoids being the leader, or "" if it is fit to lead. It never blocks.
 func (h *Health) WhyUnfit() string {
 	if h.Stopping() {
-		return "it is shutting down"
+		return "the node is shutting down"
 	}
 	return *cmp.Or(h.why.Load(), new(""))
 }
@@ -203,9 +203,9 @@ func (h *Health) set(disk, store, app, other error) {
 	case err != nil:
 		fitness, why = core.Unfit, oneLine(err)
 	case yields:
-		fitness, why = core.Unfit, cmp.Or(slow, "it seems slow")
+		fitness, why = core.Unfit, cmp.Or(slow, "the node appears to be slow")
 	case h.cfg.LeadLast:
-		fitness, why = core.LastResort, `it has "lead": "last"`
+		fitness, why = core.LastResort, `the config sets "lead": "last"`
 	}
 	h.noSpace.Store(errors.Is(err, ErrNoSpace))
 	h.impaired.Store(err != nil)
@@ -236,14 +236,13 @@ func storeProblem(err error) api.Problem {
 	p := problemOf(err, api.ReasonCorrupt)
 	if damage, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
 		p.Text = damage.Err.Error() + ", so the store cannot compact its files"
-		p.Next = "Check that disk. Then stop the node, run `baton reinit`, and start it. If it is the only node, " +
-			"restore it from its backup and its old data directory instead."
+		p.Next = "Check the disk, and replace the data directory with `baton reinit`. In a single-node cluster, " +
+			"restore from the backup instead. See \"Corrupt data\" in TROUBLESHOOTING.md."
 	} else if errors.Is(err, blockstore.ErrFilesLost) {
 		p.Text += ". Never stop two affected nodes at the same time, because each loses its chain when it stops"
-		p.Next = "If the data volume was mounted late or has been unmounted, mount it and restart the node. " +
-			"Otherwise, find out what is deleting the files. Save the chain with `baton block export` on a running " +
-			"node, with --state if it prunes blocks. Then on one node at a time, when `baton check --stop NODE` " +
-			"allows it: stop it, run `baton reinit`, and start it."
+		p.Next = "If the data volume is not mounted or was mounted late, mount it and restart the node. Otherwise, " +
+			"save the chain with `baton block export` before you stop the node. See \"Corrupt data\" in " +
+			"TROUBLESHOOTING.md."
 	} else {
 		p = problemOf(err, api.ReasonDiskFailing)
 	}
@@ -304,7 +303,7 @@ func (c *asyncCheck) poll(ctx context.Context) error {
 		c.running = nil
 	case <-time.After(healthEvery / 10):
 		if d := time.Since(c.started); d > healthTimeout {
-			c.last = fmt.Errorf("the check has not returned after %v", d.Round(time.Second))
+			c.last = fmt.Errorf("the health check has not returned after %v", d.Round(time.Second))
 		}
 	case <-ctx.Done():
 	}
@@ -319,7 +318,7 @@ func (c *asyncCheck) judge(r checkResult) error {
 		c.lateAt = time.Now()
 	}
 	if r.err == nil && r.took > healthTimeout/2 && time.Since(c.lateAt) < lateMemory {
-		return fmt.Errorf("the check took %v", r.took.Round(100*time.Millisecond))
+		return fmt.Errorf("the health check took %v", r.took.Round(100*time.Millisecond))
 	}
 	return r.err
 }

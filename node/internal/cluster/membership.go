@@ -133,7 +133,7 @@ func checkHistoryKept(cfg core.Configuration, reports api.Cluster, req api.Membe
 		return !isMember
 	})
 	if err := health.MayLoseBlocks(&reports, req.ID); err != nil {
-		return api.Rejected(err.Error() + ", or use --force if they may be lost")
+		return api.Rejected(err.Error() + " (--force accepts the loss)")
 	}
 	return nil
 }
@@ -178,7 +178,8 @@ func (m *Membership) checkAddable(cfg core.Configuration, req api.MemberRequest)
 		if p.ID == req.ID && !p.PublicKey.Equal(a.Key) &&
 			(m.alive(req.ID) || slices.Contains(m.cfg.Client.Connected(), req.ID)) {
 			return a, api.Rejected(fmt.Sprintf(
-				"%s is a live member with key %x: remove it first, or use --force to lock it out immediately",
+				"%s is a live member with key %x: remove the member first, or use --force to revoke that "+
+					"key immediately",
 				req.ID, []byte(p.PublicKey)))
 		}
 	}
@@ -195,7 +196,8 @@ func (m *Membership) checkReplaceable(cfg core.Configuration, id string) error {
 		return other == id || other != m.cfg.ID && (!m.alive(other) || !slices.Contains(connected, other))
 	})
 	if cfg.IsVoter(core.NodeID(id)) && len(working) < cfg.Majority() {
-		return api.Rejected(fmt.Sprintf("without %s only %s would vote, and %d voters are needed", id, join(working),
+		return api.Rejected(fmt.Sprintf("without %s, the only available voters would be %s, but a majority requires %d",
+			id, join(working),
 			cfg.Majority()))
 	}
 	return nil
@@ -222,7 +224,8 @@ func checkRemovable(cfg core.Configuration, req api.MemberRequest) error {
 			left = voters[1]
 		}
 		return api.Rejected(fmt.Sprintf(
-			"only %s would be left to vote, so losing its disk would lose all data: use --force if you intend this",
+			"only %s would be left to vote, so a single disk failure would lose all data: use --force to "+
+				"accept that risk",
 			left))
 	}
 	return nil
@@ -239,8 +242,8 @@ func (m *Membership) explain(req api.MemberRequest, err error) error {
 		return nil
 	case errors.Is(err, core.ErrUnsafe):
 		return rejected(
-			"without %s, the responding voters would not form a majority and the cluster would stall: first start a "+
-				"voter that is down, or install the new binary where it is missing", req.ID)
+			"without %s, the responding voters would not form a majority and the cluster would stall: first bring "+
+				"back the voters that are down or lack the new binary", req.ID)
 	case errors.Is(err, core.ErrNotMember):
 		var ids []core.NodeID
 		for _, x := range m.cfg.Election.Status().Cfg.Members {
@@ -249,7 +252,8 @@ func (m *Membership) explain(req api.MemberRequest, err error) error {
 		return rejected("%q is not a member; the members are %s", req.ID, join(ids))
 	case errors.Is(err, core.ErrNotCaughtUp):
 		return rejected(
-			"%s has not caught up with the leader or is not responding: it will be promoted once it has caught up",
+			"%s has not caught up with the leader or is not responding, and will be promoted automatically "+
+				"after catching up",
 			req.ID)
 	case errors.Is(err, core.ErrSelf), errors.Is(err, core.ErrTooManyAdmissions),
 		errors.Is(err, core.ErrTooManyMembers):

@@ -271,7 +271,7 @@ func TestReplacementIsCheckedInTurn(t *testing.T) {
 		t.Fatal(err)
 	}
 	election.meanwhile = func() { link.set("node2", nil) }
-	wantStatus(t, m.Change(t.Context(), req), 422, "only node1 would vote")
+	wantStatus(t, m.Change(t.Context(), req), 422, "the only available voters would be node1,")
 	if len(election.calls) != 1 {
 		t.Errorf("carried out: %v", election.calls)
 	}

@@ -318,15 +318,15 @@ func slower(own, other api.Latency, id string) string {
 		margin     time.Duration
 		text       string
 	}{
-		{own.MinRTT, other.MinRTT, 10 * time.Millisecond, "it takes %s to reach a majority"},
-		{own.Execution, other.Execution, 10 * time.Millisecond, "it takes %s to execute a transaction"},
+		{own.MinRTT, other.MinRTT, 10 * time.Millisecond, "reaching a majority takes %s"},
+		{own.Execution, other.Execution, 10 * time.Millisecond, "executing a transaction takes %s"},
 		{
 			own.Jitter, other.Jitter, 50 * time.Millisecond,
-			"lost packets or a lack of CPU time often delay it by %s or more",
+			"packet loss or CPU contention often causes delays of %s or more",
 		},
 	} {
 		if f.other > 0 && micros(f.own) > slowFactor*micros(f.other)+f.margin {
-			return fmt.Sprintf("it is slow: "+f.text+" (%s: %s)", health.Length(micros(f.own)), id,
+			return fmt.Sprintf("the node is slow: "+f.text+" (%s: %s)", health.Length(micros(f.own)), id,
 				health.Length(micros(f.other)))
 		}
 	}

@@ -160,8 +160,8 @@ func (u *Upgrades) Ready(ctx context.Context, st *chain.State, version string) (
 		case trials[i] == (peerapi.Trial{}):
 			why = noStateYet
 		case known && trials[i].Root != trials[j].Root:
-			why = fmt.Sprintf("its code for version %s differs from the code on %s: the trial "+
-				"migrations produced different results", version,
+			why = fmt.Sprintf("the node's code for version %s differs from the code on %s: the trial migrations "+
+				"produced different results", version,
 				members[j].ID)
 		case !known:
 			first[trials[i].On] = i
@@ -214,13 +214,14 @@ func (u *Upgrades) Status(ctx context.Context) api.Upgrade {
 
 // noStateYet is the reason reported for a new node that has the code but no state to migrate. This resolves itself,
 // because all nodes store a snapshot at the proposal's block, which the new node can then install.
-const noStateYet = "it has the code, but no chain state yet"
+const noStateYet = "the node has the code, but no chain state yet"
 
 // CheckProposal returns an error if version should not be proposed because no node has its code.
 func (u *Upgrades) CheckProposal(ctx context.Context, version string) error {
 	ready, missing := u.Ready(ctx, u.cfg.Chain.State(), version)
 	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m api.NotReady) bool { return m.Reason == noStateYet }) {
-		return fmt.Errorf("no node can run %s: install it first, or correct it; %s", version, describeMissing(missing))
+		return fmt.Errorf("no node can run %s: install a binary with a working implementation of that "+
+			"version first; %s", version, describeMissing(missing))
 	}
 	return nil
 }

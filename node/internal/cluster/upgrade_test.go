@@ -162,7 +162,7 @@ func TestSwitchWaitsForAllVoters(t *testing.T) {
 		"another build": {
 			true,
 			trials{"n1": 1, "n2": 1, "n3": 2},
-			"n3: its code for version 2 differs from the code on n1",
+			"n3: the node's code for version 2 differs from the code on n1",
 			false, false,
 		},
 		"a follower":      {false, trials{"n1": 1, "n2": 1, "n3": 1}, "-", false, false},

@@ -69,7 +69,7 @@ func (w *WantedVersion) proposes() bool {
 	p := st.Proposal()
 	if p != nil && p.Version != to {
 		w.problem(fmt.Sprintf(
-			"%s has already been proposed: cancel that proposal first, or change the setting", p.Version))
+			"version %s has already been proposed: cancel that proposal, or change upgrade.to", p.Version))
 	}
 	return p == nil && st.SwitchFrom() == ""
 }

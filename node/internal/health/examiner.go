@@ -75,7 +75,7 @@ func (d Death) Problem() api.Problem {
 	if d.Killed {
 		reason = api.ReasonKilled
 	}
-	return NewProblem(reason, "its process died at %s, and was restarted: %s", Date(d.Time.UnixMilli()), d.Cause)
+	return NewProblem(reason, "the node's process died at %s, and was restarted: %s", Date(d.Time.UnixMilli()), d.Cause)
 }
 
 // Link is the state of the connections to another member.
@@ -193,8 +193,8 @@ func (e *Examiner) wait(f *Facts, now time.Time) (api.Problem, bool) {
 	case slices.Contains(c.Removed, c.Node):
 		return NewProblem(api.ReasonRemoved, "this node was removed from the cluster"), true
 	case f.Replaced:
-		return NewProblem(api.ReasonReplaced, "this node cannot vote: it has joined with another data directory "+
-			"since it last used this directory"), true
+		return NewProblem(api.ReasonReplaced, "this node cannot vote: its data directory is outdated, because the "+
+			"node has since joined with another data directory"), true
 	case f.RemovedBy != "":
 		return NewProblem(api.ReasonRemoved, "this node was removed from the cluster of %s, or was left out by a "+
 			"recovery", f.RemovedBy), true
@@ -229,8 +229,8 @@ func outdatedKeys(f *Facts) (api.Problem, bool) {
 	if c.ConfigVersion > 0 && len(others) < c.Quorum {
 		return api.Problem{}, false
 	}
-	p := NewProblem(api.ReasonIsolated, "this node has only outdated keys for its peers: it does not know the current "+
-		"keys of %s",
+	p := NewProblem(api.ReasonIsolated, "this node has only outdated keys for its peers, and does not know the "+
+		"current keys of %s",
 		names(others))
 	p.Next = fmt.Sprintf("If `baton status` on those machines shows a leader, write new files for this node there: "+
 		"`baton member replace --id %s --out DIR`. See \"A node has outdated keys\" in KEYS.md.", c.Node)
@@ -421,7 +421,7 @@ func (e *Examiner) progress(f *Facts, now time.Time) (problems []api.Problem) {
 		problems = append(problems, NewProblem(api.ReasonBehind, "fetching the state of block %d: %.0f %% complete",
 			f.Sync.Height, 100*f.Sync.Done))
 	} else if f.Syncing {
-		problems = append(problems, NewProblem(api.ReasonBehind, "%d blocks behind the leader",
+		problems = append(problems, NewProblem(api.ReasonBehind, "this node is %d blocks behind the leader",
 			max(f.LeaderHeight, c.Height)-c.Height))
 	}
 	behind := f.LeaderHeight > c.Height || f.Sync != nil || f.NoCode

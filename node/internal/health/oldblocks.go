@@ -256,10 +256,10 @@ func MayLoseBlocks(c *api.Cluster, id string) error {
 	if m.ReportAgeMs < 0 {
 		if unique := UniqueHistory(c, id, UnknownHistory(), c.Height); unique != "" {
 			return fmt.Errorf("%s has not reported since %s started, and may be the only member that stores %s: "+
-				"start it", id, c.Node, unique)
+				"start %[1]s first", id, c.Node, unique)
 		}
 	} else if unique := UniqueHistory(c, id, m.StoredHistory, m.Height); unique != "" {
-		return fmt.Errorf("only %s stores %s: keep it running until another member has fetched them", id, unique)
+		return fmt.Errorf("only %s stores %s: keep %[1]s running until another member has a copy", id, unique)
 	}
 	return nil
 }

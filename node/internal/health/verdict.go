@@ -144,7 +144,7 @@ func leaderless(c *api.Cluster) api.Problem {
 	}
 	state := "an election is in progress"
 	if slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == c.Node && m.Starting }) {
-		state = "this node has just started, and is asking the others whether its data directory is up to date"
+		state = "this node has just started, and is checking with its peers whether its data directory is up to date"
 	}
 	return NewProblem(api.ReasonNoLeader, "%d of %d voters responding, %s%s", v.Alive(), v.All, state, v.missing())
 }
@@ -386,15 +386,15 @@ func HealthyVoter(c *api.Cluster, id string) error {
 		verdict := Judge(c)
 		return fmt.Errorf("%s. %s", verdict.Text, verdict.Next)
 	case i < 0:
-		return fmt.Errorf("it is not a member; the members are %s", names(c.Members))
+		return fmt.Errorf("the node is not a member; the members are %s", names(c.Members))
 	case c.Members[i].Held:
-		return errors.New("it has left, and cannot vote until you run `baton member promote`")
+		return errors.New("the node has left, and cannot vote until you run `baton member promote`")
 	}
 	if why := unfit(c, c.Members[i]); why != "" {
 		return errors.New("it " + why)
 	}
 	if !c.Members[i].Voter {
-		return errors.New("it is still a learner")
+		return errors.New("the node is still a learner")
 	}
 	return nil
 }
@@ -422,13 +422,13 @@ func checkRestart(c *api.Cluster, id string) error {
 			continue
 		}
 		if _, full := Find(m.Problems, api.ReasonDiskFull, api.ReasonDiskLow); full && m.FreeBytes < restartBytes {
-			return fmt.Errorf("it may not start again, because its data disk has %d MiB free and a start needs up "+
-				"to %d MiB: free some space first", m.FreeBytes>>20, restartBytes>>20)
+			return fmt.Errorf("the node might fail to restart, because its data disk has %d MiB free and startup "+
+				"needs up to %d MiB: free some space first", m.FreeBytes>>20, restartBytes>>20)
 		}
 		// A damaged node must stop to be repaired, and its test writes also fail if its directory was deleted.
 		_, damaged := Find(m.Problems, api.ReasonCorrupt)
 		if p, failing := Find(m.Problems, api.ReasonDiskFailing); failing && !damaged {
-			return fmt.Errorf("it may not start again: %s", p.Text)
+			return fmt.Errorf("the node might fail to restart: %s", p.Text)
 		}
 	}
 	return nil
@@ -453,7 +453,7 @@ func mayLose(c *api.Cluster, id string, quorum int, excusable ...api.Reason) err
 	case i < 0:
 		return fmt.Errorf("%.64q is not a member; the members are %s", id, names(c.Members))
 	case c.ConfigVersion == 0 && c.Node != id:
-		return fmt.Errorf("%s has not joined a cluster yet, so it cannot check this: run the command on a member",
+		return fmt.Errorf("%s has not joined a cluster yet: run the command on a member",
 			c.Node)
 	case !c.Members[i].Voter:
 		return nil
@@ -483,7 +483,7 @@ func mayLose(c *api.Cluster, id string, quorum int, excusable ...api.Reason) err
 		}
 	}
 	if working < quorum {
-		return fmt.Errorf("healthy voters remaining without it: %d, needed: %d%s", working, quorum, missing)
+		return fmt.Errorf("too few healthy voters would remain (%d, need %d)%s", working, quorum, missing)
 	}
 	return nil
 }

@@ -108,13 +108,13 @@ func TestMayStop(t *testing.T) {
 	}{
 		{func(*api.Cluster) {}, "n1", "", ""},
 		{func(*api.Cluster) {}, "n9", "not a member", "not a member"},
-		{func(c *api.Cluster) { kill(c, 3, 4) }, "n3", "n4 (h4) does not respond", "needed: 3"},
+		{func(c *api.Cluster) { kill(c, 3, 4) }, "n3", "n4 (h4) does not respond", "need 3"},
 		{func(c *api.Cluster) { kill(c, 3, 4) }, "n4", "", ""},
 		{func(c *api.Cluster) { kill(c, 4); c.Members[3].Ready = false }, "n3", "has not caught up", "caught up"},
 		{func(c *api.Cluster) { kill(c, 4); c.Members[3].Stopping = true }, "n3", "is stopping", "is stopping"},
 		{func(c *api.Cluster) { kill(c, 4); c.Members[3].Starting = true }, "n3", "just started", "just started"},
 		{func(c *api.Cluster) { kill(c, 4); ail(c, 3, api.ReasonDiskFull) }, "n3", "disk_full!", "disk_full!"},
-		{func(c *api.Cluster) { c.Members = c.Members[:4]; kill(c, 3) }, "n3", "needed: 3", ""},
+		{func(c *api.Cluster) { c.Members = c.Members[:4]; kill(c, 3) }, "n3", "need 3", ""},
 		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n1", "n4 (h4) has no peer link from n2", "n4"},
 		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n2", "", ""},
 		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n4", "", ""},
@@ -227,7 +227,7 @@ func TestMayNotStopWithoutRestart(t *testing.T) {
 		c := five()
 		ail(c, 2, reason)
 		c.Members[2].FreeBytes = 0
-		if err := MayStop(c, "n3"); err == nil || !strings.Contains(err.Error(), "may not start again") {
+		if err := MayStop(c, "n3"); err == nil || !strings.Contains(err.Error(), "might fail to restart") {
 			t.Errorf("%s: %v", reason, err)
 		}
 		if MayStop(c, "n4") != nil || MayLoseData(c, "n3") != nil || MayRemove(c, "n3") != nil {

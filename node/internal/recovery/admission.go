@@ -58,9 +58,9 @@ func (c *Config) refuseRevoked(own Node, lists []cluster.StoredPeers, o *Options
 	if !c.revoked(own, lists) || o.Force.Key {
 		return nil
 	}
-	return fmt.Errorf("%w: the old cluster has removed %s, or has replaced its node key %.16s, so an attacker may "+
-		"hold this key: recover on another node, or with this node's newer files; if neither is possible, use "+
-		"`--force key`, and replace the key afterwards", ErrRefused, c.ID, block.Key(own.Key))
+	return fmt.Errorf("%w: the old cluster has removed %s or replaced its node key %.16s, so an attacker may hold "+
+		"this key; recover on another node (see \"Recovery errors\" in TROUBLESHOOTING.md)",
+		ErrRefused, c.ID, block.Key(own.Key))
 }
 
 // refuseSilent returns ErrRefused unless every other member either responds or is listed in lost, but not both
@@ -69,13 +69,14 @@ func (c *Config) refuseRevoked(own Node, lists []cluster.StoredPeers, o *Options
 func (c *Config) refuseSilent(lists []cluster.StoredPeers, others []*NodeStatus, lost []string) error {
 	for _, id := range lost {
 		if c.responds(id, others) {
-			return fmt.Errorf("%w: %s is not lost: remove it from --lost, or stop it permanently", ErrRefused, id)
+			return fmt.Errorf("%w: %s is listed in --lost but still responds: remove the node from --lost, or stop "+
+				"it permanently", ErrRefused, id)
 		}
 	}
 	silent := slices.DeleteFunc(c.silent(lists, others), func(id string) bool { return slices.Contains(lost, id) })
 	if len(silent) > 0 {
-		return fmt.Errorf("%w: no response from %.500s: start every node whose machine has survived, even if its "+
-			"data directory is empty, and list the permanently lost nodes in --lost",
+		return fmt.Errorf("%w: no response from %.500s: every node must either be running (even with an empty data "+
+			"directory) or be listed in --lost",
 			ErrRefused, strings.Join(silent, ", "))
 	}
 	return nil

@@ -43,11 +43,9 @@ func (d Dispute) newer(o Dispute) bool {
 
 // String returns the reason for a halt. The operator must check the other cluster first: an attacker may be running it.
 func (d Dispute) String() string {
-	return fmt.Sprintf("all requests are refused because of a possible split brain: cluster %v also runs this chain, "+
-		"after a recovery or with a stolen key; compare the clusters with `recover show`; if your own `recover "+
-		"start` invited this node, stop it, run `reinit`, and start it; if the right cluster works without this "+
-		"node, retire it; otherwise run `recover keep` on a node of the right cluster (RECOVERY.md); keep this data "+
-		"directory: it may be the last copy",
+	return fmt.Sprintf("possible split brain: cluster %v also runs this chain, after a recovery or with a stolen "+
+		"key, so all requests are refused; keep this data directory, which may be the last copy, and compare the "+
+		"clusters with `recover show` (see \"Split brain\" in TROUBLESHOOTING.md)",
 		core.ClusterID(d.With))
 }
 

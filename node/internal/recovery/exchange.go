@@ -79,8 +79,8 @@ func newClient(c *Config) *client {
 
 // errNoKey is returned if two nodes have no processor key in common, or if all the keys that they share have been
 // revoked (PROTOCOL K6).
-var errNoKey = errors.New("the two nodes share no processor key that is valid for both: give the one that lacks it " +
-	"the file of `key export-processor` as its processor key")
+var errNoKey = errors.New("the two nodes share no processor key that is valid for both: install the output of `key " +
+	"export-processor` on the node that lacks the current key")
 
 // proves reports whether a connection is authenticated. secret identifies the processor key used in its handshake,
 // which must be set and must not have been revoked.

@@ -77,8 +77,8 @@ func (a *Agent) Check() error {
 	if s.NodeStatus == nil || time.Since(s.at) >= sightingLasts {
 		return nil
 	}
-	return fmt.Errorf("%.64q at %.64q reports another cluster of this chain, %v, and has no valid processor key: it "+
-		"is either an old machine or run by an attacker", s.ID, s.PeerAddr, core.ClusterID(s.Cluster))
+	return fmt.Errorf("%.64q at %.64q reports another cluster of this chain, %v, but has no valid processor key: "+
+		"that machine is either outdated or run by an attacker", s.ID, s.PeerAddr, core.ClusterID(s.Cluster))
 }
 
 // running returns the recently received statuses of the nodes in the given cluster. The caller must hold mu.
@@ -156,8 +156,8 @@ func (a *Agent) keep(ctx context.Context) error {
 		return errors.New("nothing to decide: this node has not detected another cluster")
 	case halted:
 		return errors.New("this cluster stays halted, because the other cluster is running and has also been kept or " +
-			"holds a later root-key grant: stop the other cluster or close the peer port to it, and run `recover " +
-			"keep` again")
+			"holds a later root-key grant: stop the other cluster or block its peer port before you retry " +
+			"`recover keep`")
 	}
 	a.cfg.Logger.Warn().Str("component", "recovery").Msg("an operator has kept this cluster")
 	return nil

@@ -85,7 +85,7 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	case blockstore.IsDamage(err):
 		own.Problems = []string{err.Error()}
 	case errors.Is(err, os.ErrNotExist):
-		own.Problems = []string{"the directory is empty"}
+		own.Problems = []string{"the data directory is empty"}
 	case !running:
 		return nil, err
 	}

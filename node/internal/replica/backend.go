@@ -41,13 +41,13 @@ func (r *Replica) Ready() error {
 	v, own := r.upstream.view(), r.State().Height()
 	switch {
 	case time.Since(v.at) > readyAge:
-		return errors.New("cut off from the processors")
+		return errors.New("this replica is cut off from the processors")
 	case v.Leader == "":
 		return errors.New("the processors have no leader")
 	case r.contradicted():
 		return execution.ErrOtherHistory
 	case v.highest > own+base.ReadyLag:
-		return fmt.Errorf("%d blocks behind the processors", v.highest-own)
+		return fmt.Errorf("this replica is %d blocks behind the processors", v.highest-own)
 	}
 	return nil
 }

@@ -396,7 +396,7 @@ func TestProcessorsShowAFullDisk(t *testing.T) {
 		w.until("the problem", func() bool {
 			s, _ := w.Client().Status(t.Context())
 			p, _ := health.Find(s.Problems, api.ReasonReplica)
-			return strings.Contains(p.Text, "its disk is full")
+			return strings.Contains(p.Text, "the disk is full")
 		})
 	})
 }

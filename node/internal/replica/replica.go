@@ -46,7 +46,7 @@ func (c *Config) Validate() error {
 	}
 	if len(c.Sync.Sources) == 0 {
 		errs = append(errs,
-			errors.New("sync sources: a replica needs the read-only listener of at least one processor"))
+			errors.New("sync.sources: a replica needs the read-only listener of at least one processor"))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("replica: %w", err)

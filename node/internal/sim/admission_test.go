@@ -138,7 +138,7 @@ func answerWithRevokedKey(p *testCluster, a, b, c *machine) {
 	lose(b)
 	p.restoreFiles(c, stolen)
 	p.answering(a)
-	if !p.refuses("K9", c, options([]*machine{b}, file), "has replaced its node key") {
+	if !p.refuses("K9", c, options([]*machine{b}, file), "replaced its node key") {
 		return
 	}
 	p.answering(c)

@@ -201,7 +201,7 @@ func replacedKeyHaltsCluster(p *testCluster, a, b, c *machine) {
 		})
 	}
 	attackerKeeps()
-	if why := a.haltReason(); strings.Contains(why, "away") || !strings.Contains(why, "`recover keep`") {
+	if why := a.haltReason(); strings.Contains(why, "away") || !strings.Contains(why, "`recover show`") {
 		p.problem("the advice is: %s", why)
 	}
 	if err := a.keep(); err == nil || !strings.Contains(err.Error(), "also been kept") {

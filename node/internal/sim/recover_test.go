@@ -187,8 +187,8 @@ func oldClusterLives(p *testCluster, a, b, c *machine) {
 		return
 	}
 	a.kill(true)
-	p.refuses("F1", c, options([]*machine{a, b}), b.id+" is not lost")
-	p.refuses("F1", c, options([]*machine{a, c}), c.id+" is not lost")
+	p.refuses("F1", c, options([]*machine{a, b}), b.id+" is listed in --lost but still responds")
+	p.refuses("F1", c, options([]*machine{a, c}), c.id+" is listed in --lost but still responds")
 	defer b.freeze()()
 	p.refuses("F1", c, options([]*machine{a, b}), "a paused node")
 }
@@ -314,7 +314,7 @@ func otherHasMoreBlocks(p *testCluster, a, b, c *machine) {
 	p.answering(c)
 	p.form(a, options([]*machine{b}))
 	p.await("the other survivor names its next step", func() bool {
-		return strings.Contains(c.haltReason(), "`reinit`")
+		return strings.Contains(c.haltReason(), `"Split brain" in TROUBLESHOOTING.md`)
 	})
 	p.reinit(c)
 	p.add(b)

@@ -141,7 +141,7 @@ func TestRecoveryAfterRootRotation(t *testing.T) {
 		c.wipe()
 		p.shutDown(a)
 		p.answering(b, c)
-		p.refuses("F1", a, options(nil), "list it in --lost")
+		p.refuses("F1", a, options(nil), "cannot inspect the chain")
 		p.form(a, options([]*machine{c}))
 		p.add(c)
 		p.pay(a, 1)
@@ -236,7 +236,7 @@ func TestRecoveryFromALaterState(t *testing.T) {
 		}
 		p.answering(c)
 		lost := []*machine{a}
-		if _, err := b.recoverStart(options(lost, state)); err == nil || !strings.Contains(err.Error(), "move this") {
+		if _, err := b.recoverStart(options(lost, state)); err == nil || !strings.Contains(err.Error(), "add an archive") {
 			p.problem("no advice for the gap: %v", err)
 		}
 		b.empty()
@@ -322,9 +322,9 @@ func TestSurvivorMissedARootRotation(t *testing.T) {
 			p.problem("the machine with the best chain is told to stop: %s", added.node().Cluster().Verdict.Text)
 		}
 		p.shutDown(c)
-		p.refuses("I16", c, options([]*machine{a, b}), "does not show its chain")
+		p.refuses("I16", c, options([]*machine{a, b}), "cannot inspect the chain")
 		c.empty()
-		p.refuses("I16", c, options([]*machine{a, b}, file), "does not show its chain")
+		p.refuses("I16", c, options([]*machine{a, b}, file), "cannot inspect the chain")
 	})
 }
 

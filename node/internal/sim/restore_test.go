@@ -46,10 +46,10 @@ func restoreOntoOldDisk(p *testCluster, a, b, c *machine) {
 	b.wipe()
 	p.shutDown(a)
 	p.answering(b)
-	if p.refuses("F6", a, o, "move both directories away") {
+	if p.refuses("F6", a, o, "still has the data_dir or meta_dir of an old cluster") {
 		p.shutDown(b)
 		p.answering(a)
-		p.refuses("F6", b, o, "move both directories away")
+		p.refuses("F6", b, o, "still has the data_dir or meta_dir of an old cluster")
 	}
 }
 

@@ -72,10 +72,10 @@ func TestPowerLoss(t *testing.T) {
 // slowdowns returns the ways to make a machine slow, keyed by the phrase that `status` uses to describe each.
 func slowdowns() map[string]func(*lab, *machine) {
 	return map[string]func(*lab, *machine){
-		"takes 40 ms to reach":   func(l *lab, m *machine) { l.distance(m, 40*ms) },
-		"takes 220 ms to reach":  func(l *lab, m *machine) { l.distance(m, 220*ms) },
-		"takes 20 ms to execute": func(l *lab, m *machine) { l.work[m].Store(int64(20 * ms)) },
-		"lost packets": func(l *lab, m *machine) {
+		"majority takes 40 ms":    func(l *lab, m *machine) { l.distance(m, 40*ms) },
+		"majority takes 220 ms":   func(l *lab, m *machine) { l.distance(m, 220*ms) },
+		"transaction takes 20 ms": func(l *lab, m *machine) { l.work[m].Store(int64(20 * ms)) },
+		"packet loss": func(l *lab, m *machine) {
 			l.links(m, func(r *simulated.Route) { r.Loss, r.Retransmit = 0.1, 0.25 })
 		},
 	}
@@ -93,7 +93,7 @@ func TestSlowLeader(t *testing.T) {
 				write := func(*machine) { l.writeList(healthy, 1, 8<<10) }
 				slow(l, first)
 				l.arrivals(20, 14*time.Second, write)
-				if words == "lost packets" {
+				if words == "packet loss" {
 					// Under load, a lost packet can keep the target from catching up in time, and the leader then
 					// retries with exponential backoff. So no deadline holds until the writes have stopped.
 					l.await(5*time.Minute, "another leader", func() bool {
@@ -114,7 +114,7 @@ func TestSlowLeader(t *testing.T) {
 					!strings.Contains(v.Notes[0], words) {
 					t.Errorf("verdict %+v", v)
 				}
-				l.hasHistory(healthy, "because it is slow")
+				l.hasHistory(healthy, "because the node is slow")
 			})
 		})
 	}
@@ -252,7 +252,7 @@ func TestLeadLast(t *testing.T) {
 		if l.term() != term+1 {
 			t.Errorf("term %d after %d", l.term(), term)
 		}
-		l.hasHistory(last, `because it has \"lead\": \"last\"`)
+		l.hasHistory(last, `because the config sets \"lead\": \"last\"`)
 	})
 }
 

@@ -352,7 +352,7 @@ func (r *Repairer) intact(ctx context.Context, h block.Height, want block.Hash, 
 		return block.Final{Block: b}, "local records", nil
 	case h == 0:
 		if b, err = r.cfg.Genesis.MakeGenesis(); err != nil {
-			return f, "", fmt.Errorf("rebuild it from the genesis file: %w", err)
+			return f, "", fmt.Errorf("rebuild block 0 from the genesis file: %w", err)
 		}
 		return block.Final{Block: b}, "the genesis file", nil
 	case b != nil:
@@ -461,15 +461,14 @@ func (r *Repairer) ClientError(err error) error {
 		return errDamaged()
 	case errors.Is(err, ErrHistoryUnavailable):
 		return unavailable(
-			"the nodes that may store the history that the request needs are not responding, or are still " +
-				"backfilling: try again, or use another node")
+			"the requested history is unavailable, because the nodes that may store it are not responding or are " +
+				"still backfilling; try again later")
 	}
 	return err
 }
 
 func errDamaged() error {
-	return unavailable("the requested data is corrupt on this node and is being repaired: " +
-		"try again, or use another node")
+	return unavailable("the requested data is corrupt on this node and is being repaired; retry on another node")
 }
 
 func unavailable(message string) error {

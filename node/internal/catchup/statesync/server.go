@@ -382,7 +382,7 @@ func heights(r *http.Request) (from, to block.Height, err error) {
 func readAtMost(r io.Reader, limit int) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r, int64(limit)+1))
 	if err == nil && len(b) > limit {
-		err = malformed("more than %d bytes", limit)
+		err = malformed("body exceeds the limit of %d bytes", limit)
 	}
 	return b, err
 }

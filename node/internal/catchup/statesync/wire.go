@@ -153,7 +153,7 @@ func decodeStates(r io.Reader) (s stateList, err error) {
 		case s.tip == nil:
 			s.tip = &h
 		case len(s.list) == maxStates:
-			return stateList{}, malformed("more than %d states", maxStates)
+			return stateList{}, malformed("response lists more than %d states", maxStates)
 		default:
 			s.list = append(s.list, h)
 		}

@@ -172,7 +172,7 @@ func TestSourceAddress(t *testing.T) {
 // A node cannot start on a completely full disk, so the advice must not involve a restart.
 func TestAdviceForAFullDisk(t *testing.T) {
 	out := inNamespaces(t, "fulldisk.sh")
-	clitest.MustHave(t, out, "Next: Free space", "may not start again", "block 2")
+	clitest.MustHave(t, out, "Next: Free space", "might fail to restart", "block 2")
 	if strings.Contains(out, "restart") {
 		t.Errorf("the advice mentions a restart:\n%s", out)
 	}

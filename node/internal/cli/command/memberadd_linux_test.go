@@ -141,7 +141,7 @@ func TestNewNodeKeysWithAVoterDown(t *testing.T) {
 	until(t, s.on(0, "status"), "WARNING: 2 of 3 voters")
 	replace := "member replace --id node2 --out " + t.TempDir()
 	until(t, s.on(0, replace), "use --force to accept that the chain stalls", "exit 1")
-	until(t, s.on(0, replace+" --force --host "+ownHost()), "healthy voters remaining without it: 1", "exit 1")
+	until(t, s.on(0, replace+" --force --host "+ownHost()), "too few healthy voters would remain (1,", "exit 1")
 	for i := range 2 {
 		s.replaceKey(1-i, i, "--force", "The chain stalls")
 		s.pay()

@@ -313,16 +313,16 @@ func TestMistakeLatePanic(t *testing.T) {
 	var s api.Status
 	c.ok(c.processors[1].GetJSON(t.Context(), patience, "/v1/status", &s))
 	c.ok(syscall.Kill(s.PID, syscall.SIGKILL))
-	c.shows(`(?s)^OK.*node2.*its process died at .*: signal: killed`)
+	c.shows(`(?s)^OK.*node2.*process died at .*: signal: killed`)
 	history(`node2.* exits unexpectedly: signal: killed`)
 
 	c.do("panic afterwards")
 	for _, n := range c.processors {
-		c.shows(`(?s)^WARNING.*` + n.ID + `[^\n]*its process died at [^\n]*: panic: no connection\n`)
+		c.shows(`(?s)^WARNING.*` + n.ID + `[^\n]*process died at [^\n]*: panic: no connection\n`)
 		history(n.ID + `.* exits unexpectedly: panic: no connection\n`)
 	}
 	c.rejects("overflow", "crashed")
-	c.shows(`its process died at .*: a fatal error of the Go runtime`)
+	c.shows(`process died at .*: a fatal error of the Go runtime`)
 	c.pays()
 }
 
@@ -435,7 +435,7 @@ func TestMistakesInTheStatus(t *testing.T) {
 		c.allHave(c.pays())
 	}
 	c.command(c.processors[0], "upgrade", "propose", "--to", "oops-2")
-	c.shows(`the replica indexer1 .* lacks the chain's version`)
+	c.shows(`the replica indexer1 .* lacks the application version`)
 
 	c.do("again")
 	c.shows(`scheduled messages of type later are continuously due`)

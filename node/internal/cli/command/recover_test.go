@@ -73,7 +73,7 @@ func TestRecoverFromCrashedDir(t *testing.T) {
 	if err := os.RemoveAll(data); err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, good(t, "recover", "show", "--config", conf), "no: the directory is empty")
+	clitest.MustHave(t, good(t, "recover", "show", "--config", conf), "no: the data directory is empty")
 
 	order := func(args ...string) []string {
 		return append([]string{"recover", "start", "--config", conf}, args...)

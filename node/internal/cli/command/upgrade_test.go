@@ -189,7 +189,7 @@ func TestUpgradeMistakes(t *testing.T) {
 	}
 	mistake("version \"shop 2\" is not 1 to 64 characters", propose("shop 2"))
 	mistake("the chain is already running version shop-1", propose("shop-1"))
-	mistake("no node can run shop-3: install it first, or correct it; node1: the binary contains only shop-2, shop-1",
+	mistake("no node can run shop-3: install a binary with a working implementation of that version first; node1: the binary contains only shop-2, shop-1",
 		propose("shop-3"))
 	mistake("no upgrade is proposed", []string{"upgrade", "cancel", "--config", u.conf})
 	mistake("no upgrade is pending: an operator must first run", confirm(listener, "shop-2"))

@@ -226,9 +226,8 @@ func (j *blockJob) callApp(ctx context.Context, tx *sql.Tx, b *chain.FinalBlock)
 // early at the batch size limits.
 func (j *blockJob) readBlocks(ctx context.Context, above, upTo block.Height) ([]*chain.FinalBlock, error) {
 	if _, err := j.chain.Events(above + 1); eventsMissing(err) || above+1 < j.oldest() {
-		return nil, fmt.Errorf("the index needs block %d and its events, which this node does not store; if the "+
-			"other nodes have pruned it too, either import an archive into an empty data directory and keep the "+
-			"database, or start over with an empty database", above+1)
+		return nil, fmt.Errorf("the index needs block %d and its events, which this node does not store; if all "+
+			"nodes have pruned that block, see \"Error messages\" in TROUBLESHOOTING.md", above+1)
 	}
 	if j.mostBlocks > 0 {
 		upTo = min(upTo, above+block.Height(j.mostBlocks))

@@ -126,7 +126,8 @@ func (d *database) checkpoint(ctx context.Context, most int) error {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
 	if pages-copied > most {
-		return errors.New("the -wal file keeps growing because another process holds a transaction open; close it")
+		return errors.New("the -wal file keeps growing because another process holds a transaction open; end " +
+			"that transaction")
 	}
 	return nil
 }

@@ -203,7 +203,7 @@ func (x *Index) Examine(now time.Time) (problems []api.Problem) {
 	}
 	if now.Sub(x.lags[cursorBlocks].caughtUp) > behindAfter {
 		problems = append(problems, health.NewProblem(api.ReasonIndexBehind,
-			"the index database %s is slow or still catching up: it is at block %d of %d", x.db.name, x.seen.height(),
+			"the index database %s is slow or still catching up (at block %d of %d)", x.db.name, x.seen.height(),
 			x.chain.Height()))
 	}
 	for i := range x.cfg.Webhooks {
@@ -212,7 +212,8 @@ func (x *Index) Examine(now time.Time) (problems []api.Problem) {
 			problems = append(problems, health.NewProblem(api.ReasonWebhook, "%s: %s", name, oneLine(err)))
 		} else if c, ok := x.seen.cursors[name]; ok && c.height < x.seen.height() &&
 			now.Sub(x.lags[name].caughtUp) > webhookBehindAfter {
-			problems = append(problems, health.NewProblem(api.ReasonWebhook, "%s is slow: it is at block %d of %d",
+			problems = append(problems, health.NewProblem(api.ReasonWebhook, "%s is slow: events are delivered up to "+
+				"block %d of %d",
 				name, c.height, x.seen.height()))
 		}
 	}
@@ -261,6 +262,6 @@ func (x *Index) checkHistory(ctx context.Context, p *position) error {
 }
 
 func errOtherHistory(h block.Height) error {
-	return fmt.Errorf("indexed block %d is not in the chain, probably because a disaster recovery lost blocks; keep "+
-		"this database as a record of the loss, and use an empty database for the index", h)
+	return fmt.Errorf("indexed block %d is not in the chain, probably because a disaster recovery lost blocks; "+
+		"switch to an empty database, and keep this database as a record of the loss", h)
 }

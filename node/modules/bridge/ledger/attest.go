@@ -18,7 +18,7 @@ func (m *AttestMessage) Execute(h chain.Host) error {
 	}
 	listener, _ := ex.sender().EVMAddress()
 	if !hasAddress(&now.listeners, listener) {
-		return errors.New("not a listener")
+		return errors.New("sender is not a listener of this bridge")
 	}
 	p, err := ex.progress(b)
 	if err != nil {

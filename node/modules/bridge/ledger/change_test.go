@@ -71,7 +71,7 @@ func TestEventsWaitForTheChange(t *testing.T) {
 func TestRotateRejections(t *testing.T) {
 	b := newBridgeTest(t, bridgeGenesis())
 	for _, by := range twoGroups() {
-		b.wantRefusal("a member sends it", b.try(by, addGold(b)), "not signed by the processor's key")
+		b.wantRefusal("a member sends it", b.try(by, addGold(b)), "key rotation must be sent by the processor's bridge key")
 	}
 	approver := newEVMWallet(30)
 	b.wantRefusal("one approver twice", b.rotate(b.change(2), newEVMWallet(10), approver, approver), "fewer than two")

@@ -114,17 +114,17 @@ func TestBridgeRejections(t *testing.T) {
 		message any
 		want    string
 	}{
-		{user, withdrawal("x", to, "ETH", 50), `no bridge "x"`},
-		{user, withdraw(to, chain.NativeAsset, 50), "asset does not belong to this bridge"},
-		{user, withdraw(to, "ETH", 9), "below min_withdraw"},
+		{user, withdrawal("x", to, "ETH", 50), `unknown bridge "x"`},
+		{user, withdraw(to, chain.NativeAsset, 50), `asset "` + chain.NativeAsset + `" does not belong to this bridge`},
+		{user, withdraw(to, "ETH", 9), "amount 9 is below min_withdraw (10)"},
 		{user, withdraw(ethsig.Address{}, "ETH", 10), "cannot withdraw to the zero address or the contract"},
 		{user, withdraw(testContract, "ETH", 10), "cannot withdraw to the zero address or the contract"},
 		{user, withdraw(to, "ETH", 51), "insufficient funds: the account holds 50 ETH, 51 are needed"},
-		{user, AttestMessage{"eth", []Event{deposit(2, user.pub, ethsig.Address{}, 1)}}, "not a listener"},
+		{user, AttestMessage{"eth", []Event{deposit(2, user.pub, ethsig.Address{}, 1)}}, "sender is not a listener of this bridge"},
 		{
 			approvers[0],
 			AttestMessage{"eth", []Event{deposit(2, user.pub, ethsig.Address{}, 1)}},
-			"not a listener",
+			"sender is not a listener of this bridge",
 		},
 		{
 			listeners[0],
@@ -141,7 +141,7 @@ func TestBridgeRejections(t *testing.T) {
 			AttestMessage{"eth", []Event{done(1, 1, true), deposit(2, user.pub, ethsig.Address{}, 1)}},
 			"nothing new",
 		},
-		{listeners[0], ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}}, "not an approver"},
+		{listeners[0], ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}}, "sender is not an approver of this bridge"},
 		{
 			approvers[1],
 			ApproveMessage{"eth", []ApprovedWithdrawal{{ID: 1}}},
@@ -336,7 +336,7 @@ func TestAppOnABridge(t *testing.T) {
 		b.withdrawal(2) == nil {
 		t.Errorf("withdrawal %+v", w)
 	}
-	if got := b.try(user, message("leave", "ETH", 9)); got != "below min_withdraw" {
+	if got := b.try(user, message("leave", "ETH", 9)); got != "amount 9 is below min_withdraw (10)" {
 		t.Error(got)
 	}
 }
@@ -404,7 +404,7 @@ func TestRotate(t *testing.T) {
 	if got := b.try(listeners[1], AttestMessage{
 		"eth",
 		[]Event{deposit(3, user.pub, ethsig.Address{}, 1)},
-	}); got != "not a listener" {
+	}); got != "sender is not a listener of this bridge" {
 		t.Error(got)
 	}
 	b.wantRefusal("keys that have left", b.rotate(b.change(3), twoGroups()...), "fewer than two groups")

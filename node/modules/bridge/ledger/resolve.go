@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // ResolveMessage is a vote to repair a bridge by rolling back its event history, burning amounts to cover a shortfall,
@@ -195,7 +196,7 @@ func (ex *execution) voteToResolve(m *ResolveMessage, now *params) (voters []eth
 		members = append(members, group.PublicKeys...)
 	}
 	if !slices.Contains(members, ex.sender()) {
-		return nil, errors.New("not a bridge signer")
+		return nil, errors.New("sender is not a bridge signer")
 	}
 	for _, k := range members {
 		earlier, _, err := ex.Get(key(k))
@@ -216,7 +217,7 @@ func (ex *execution) voteToResolve(m *ResolveMessage, now *params) (voters []eth
 func (ex *execution) burn(b *Config, p *Progress, x Burn) error {
 	asset := b.asset(x.Asset)
 	if asset == nil {
-		return errors.New("asset does not belong to this bridge")
+		return fmt.Errorf("asset %s does not belong to this bridge", codec.Quoted([]byte(x.Asset)))
 	}
 	supply, _, err := ex.Supply(x.Asset)
 	if err != nil {

@@ -127,10 +127,10 @@ func (m *RotateMessage) Execute(h chain.Host) error {
 		return err
 	}
 	if ex.sender() != old.processor {
-		return errors.New("not signed by the processor's key")
+		return errors.New("key rotation must be sent by the processor's bridge key")
 	}
 	if err := m.Check(old.bridges); err != nil {
-		return fmt.Errorf("bad keys or settings: %w", err)
+		return fmt.Errorf("invalid keys or settings: %w", err)
 	}
 	for i := range m.Bridges {
 		if err := ex.rotateBridge(m, i, old); err != nil {
@@ -173,7 +173,7 @@ func (ex *execution) rotateBridge(m *RotateMessage, i int, old *params) error {
 		}
 	}
 	if old.agreeing(ex.signers(m.Digest(old.chainID, i), call.Signatures)) < 2 {
-		return errors.New("fewer than two groups have signed")
+		return errors.New("fewer than two groups have signed the key rotation")
 	}
 	for _, a := range b.Assets[len(p.Funds):] {
 		_, exists, err := ex.Supply(a.Asset)

@@ -75,9 +75,9 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 	asset := b.asset(m.Asset)
 	switch {
 	case asset == nil:
-		return 0, errors.New("asset does not belong to this bridge")
+		return 0, fmt.Errorf("asset %s does not belong to this bridge", codec.Quoted([]byte(m.Asset)))
 	case m.Amount.Cmp(asset.MinWithdraw) < 0:
-		return 0, errors.New("below min_withdraw")
+		return 0, fmt.Errorf("amount %s is below min_withdraw (%s)", m.Amount, asset.MinWithdraw)
 	case m.To.IsZero() || m.To == b.Contract:
 		return 0, errors.New("cannot withdraw to the zero address or the contract")
 	}
@@ -144,7 +144,7 @@ func (w *Withdrawal) eventFields(b *Config) BridgeEventFields {
 	return BridgeEventFields{Bridge: b.Name, ID: w.ID, Account: w.Account, Asset: w.Asset, Amount: w.Amount, To: &w.To}
 }
 
-func noBridge(name string) error { return fmt.Errorf("no bridge %s", codec.Quoted([]byte(name))) }
+func noBridge(name string) error { return fmt.Errorf("unknown bridge %s", codec.Quoted([]byte(name))) }
 
 // bridge returns the current parameters and the configuration of the named bridge.
 func (ex *execution) bridge(name string) (*params, *Config, error) {
@@ -176,7 +176,7 @@ func (m *ApproveMessage) Execute(h chain.Host) error {
 	}
 	approver, _ := ex.sender().EVMAddress()
 	if !hasAddress(&now.approvers, approver) {
-		return errors.New("not an approver")
+		return errors.New("sender is not an approver of this bridge")
 	}
 	added := false
 	for i := range m.Withdrawals {

@@ -59,7 +59,7 @@ func (c *Config) Validate() error {
 		}
 	}
 	if c.ChainID == 0 {
-		problems = append(problems, errors.New("chain_id is 0"))
+		problems = append(problems, errors.New("chain_id must not be 0"))
 	}
 	if _, err := parseFinality(c.Finality); err != nil {
 		problems = append(problems, err)

@@ -24,7 +24,7 @@ const maxAnswer = 8 << 20
 var errTooLarge = fmt.Errorf("response exceeds %d bytes", maxAnswer)
 
 // errNull is returned when the provider responds with null, because it does not know the requested block or receipt.
-var errNull = errors.New("the result is null")
+var errNull = errors.New("JSON-RPC result is null")
 
 // RefusedError is returned when the contract reverts a call.
 type RefusedError struct {
@@ -72,7 +72,7 @@ func (p *provider) check(ctx context.Context, want uint64) error {
 		return err
 	}
 	if uint64(id) != want {
-		return fmt.Errorf("chain id is %d, not %d", id, want)
+		return fmt.Errorf("the provider's chain id is %d, expected %d", id, want)
 	}
 	p.checked.Store(true)
 	return nil

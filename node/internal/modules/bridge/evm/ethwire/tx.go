@@ -74,7 +74,7 @@ func DecodeTx(raw []byte) (*Tx, ethsig.Address, error) {
 		return nil, ethsig.Address{}, fmt.Errorf("%w: %s", ErrBadTx, what)
 	}
 	if len(raw) == 0 || len(raw) > MaxTxBytes || raw[0] != txType {
-		return fail("type or length")
+		return fail("invalid type or length")
 	}
 	outer := rlpReader{rest: raw[1:]}
 	r := rlpReader{rest: outer.next(rlpList)}
