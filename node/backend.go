@@ -221,41 +221,41 @@ func (n *Node) apiURL() string {
 
 // engineObserver adapts Node to execution.Observer. It notifies the other components of finalized blocks, installed
 // snapshots and rejected transactions.
-type engineObserver Node
+type engineObserver struct{ node *Node }
 
-var _ execution.Observer = (*engineObserver)(nil)
+var _ execution.Observer = engineObserver{}
 
 // Finalized implements execution.Observer.
-func (e *engineObserver) Finalized(b *block.Block) {
-	e.metrics.finalized(b)
+func (e engineObserver) Finalized(b *block.Block) {
+	e.node.metrics.finalized(b)
 	e.checkCode()
-	e.submit.Finalized(b)
-	e.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
-	(*Node)(e).watchUpgrade()
-	e.recorder.Finalized(b, e.finals.State().Signers())
+	e.node.submit.Finalized(b)
+	e.node.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
+	e.node.watchUpgrade()
+	e.node.recorder.Finalized(b, e.node.finals.State().Signers())
 }
 
 // checkCode triggers an immediate health check when the chain has just switched to another code version. The check
 // tells the election whether this node can build the first block of that version, and the chain stalls until a node
 // that can is the leader.
-func (e *engineObserver) checkCode() {
-	if st := e.finals.State(); st.LastSwitch() == st.Height() && st.Height() > 0 {
-		e.health.CheckNow()
+func (e engineObserver) checkCode() {
+	if st := e.node.finals.State(); st.LastSwitch() == st.Height() && st.Height() > 0 {
+		e.node.health.CheckNow()
 	}
 }
 
 // Installed implements execution.Observer.
-func (e *engineObserver) Installed(b *block.Block, st *chain.State) {
+func (e engineObserver) Installed(b *block.Block, st *chain.State) {
 	e.checkCode()
-	e.submit.Finalized(b)
-	e.submit.SnapshotInstalled(st)
-	e.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
-	(*Node)(e).watchUpgrade()
+	e.node.submit.Finalized(b)
+	e.node.submit.SnapshotInstalled(st)
+	e.node.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
+	e.node.watchUpgrade()
 }
 
 // Rejected implements execution.Observer.
-func (e *engineObserver) Rejected(term core.Term, rejections []execution.Rejection) {
-	e.submit.Rejected(term, rejections)
+func (e engineObserver) Rejected(term core.Term, rejections []execution.Rejection) {
+	e.node.submit.Rejected(term, rejections)
 }
 
 // ErrOtherPeers is returned by SetPeers when the set of peers differs from the set that the node was started with.

@@ -145,13 +145,13 @@ func (n *Node) Bootstrap(ctx context.Context) error {
 }
 
 // Bootstrap implements peerapi.Service. A request that a peer has forwarded is never forwarded again.
-func (p *peerHandler) Bootstrap(ctx context.Context) error {
-	if proposer := p.cfg.InitialMembers()[0]; proposer != p.cfg.ID {
+func (p peerHandler) Bootstrap(ctx context.Context) error {
+	if proposer := p.node.cfg.InitialMembers()[0]; proposer != p.node.cfg.ID {
 		return api.Rejected(fmt.Sprintf(
-			"the config files list different nodes: the config of %s expects %s to bootstrap the chain", p.cfg.ID,
+			"the config files list different nodes: the config of %s expects %s to bootstrap the chain", p.node.cfg.ID,
 			proposer))
 	}
-	return (*Node)(p).Bootstrap(ctx)
+	return p.node.Bootstrap(ctx)
 }
 
 // followPermission watches the bootstrap permission file and reports its presence to the election, until this node has

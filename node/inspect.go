@@ -39,7 +39,7 @@ func (s selfOrPeer) Inspect(ctx context.Context, id string, topic api.Topic) (js
 	if id != s.n.cfg.ID {
 		return s.n.client.Inspect(ctx, id, topic)
 	}
-	answer, err := (*peerHandler)(s.n).Inspect(ctx, topic)
+	answer, err := peerHandler{s.n}.Inspect(ctx, topic)
 	if err != nil {
 		return nil, err
 	}
@@ -47,8 +47,8 @@ func (s selfOrPeer) Inspect(ctx context.Context, id string, topic api.Topic) (js
 }
 
 // Inspect implements peerapi.Service.
-func (p *peerHandler) Inspect(ctx context.Context, topic api.Topic) (any, error) {
-	n := (*Node)(p)
+func (p peerHandler) Inspect(ctx context.Context, topic api.Topic) (any, error) {
+	n := p.node
 	switch topic {
 	case api.TopicCluster:
 		return n.peerStatus.Collect(ctx), nil

@@ -9,43 +9,56 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// otherMembers gives package base access to the other members of the cluster. It implements base.Role.Others for a
+// memberClient gives package base access to the other members of the cluster. It implements base.Role.Others for a
 // processor.
-type otherMembers Node
-
-func (o *otherMembers) Receipt(ctx context.Context, id string, q peerapi.ReceiptQuery) (peerapi.ReceiptAnswer, error) {
-	return o.client.Receipt(ctx, id, q)
+type memberClient struct {
+	self      string   // this node's id
+	sources   []string // sync.sources
+	raft      *driver.Node
+	loop      *consensus.Loop
+	view      *pubsub.Value[replication.View]
+	peers     *cluster.PeerList
+	client    *peerapi.Client
+	members   *statesync.Members
+	oldBlocks *statesync.Client
 }
 
-func (o *otherMembers) Extent(ctx context.Context, id string, _ block.Height) (peerapi.Extent, error) {
-	a, err := o.client.Receipt(ctx, id, peerapi.ReceiptQuery{})
+func (c *memberClient) Receipt(ctx context.Context, id string, q peerapi.ReceiptQuery) (peerapi.ReceiptAnswer, error) {
+	return c.client.Receipt(ctx, id, q)
+}
+
+func (c *memberClient) Extent(ctx context.Context, id string, _ block.Height) (peerapi.Extent, error) {
+	a, err := c.client.Receipt(ctx, id, peerapi.ReceiptQuery{})
 	return a.Extent, err
 }
 
-func (o *otherMembers) Events(ctx context.Context, id string, h block.Height) (*block.Events, error) {
-	return o.client.Events(ctx, id, h)
+func (c *memberClient) Events(ctx context.Context, id string, h block.Height) (*block.Events, error) {
+	return c.client.Events(ctx, id, h)
 }
 
-func (o *otherMembers) OldEvents(ctx context.Context, id string, from, to block.Height) ([]*block.Events, error) {
-	return o.oldBlocks.OldEvents(ctx, id, from, to)
+func (c *memberClient) OldEvents(ctx context.Context, id string, from, to block.Height) ([]*block.Events, error) {
+	return c.oldBlocks.OldEvents(ctx, id, from, to)
 }
 
-func (o *otherMembers) OldBlocks(ctx context.Context, from, to block.Height) iter.Seq2[block.Final, error] {
-	return o.oldBlocks.MemberBlocks(ctx, from, to)
+func (c *memberClient) OldBlocks(ctx context.Context, from, to block.Height) iter.Seq2[block.Final, error] {
+	return c.oldBlocks.MemberBlocks(ctx, from, to)
 }
 
-func (o *otherMembers) EventSources() []string { return o.IDs() }
+func (c *memberClient) EventSources() []string { return c.IDs() }
 
-func (o *otherMembers) IDs() []string {
+func (c *memberClient) IDs() []string {
 	var ids []string
-	for _, m := range o.raft.Status().Cfg.Members {
-		if id := string(m.ID); id != o.cfg.ID {
+	for _, m := range c.raft.Status().Cfg.Members {
+		if id := string(m.ID); id != c.self {
 			ids = append(ids, id)
 		}
 	}
@@ -53,14 +66,14 @@ func (o *otherMembers) IDs() []string {
 }
 
 // Peers returns all other members, whether or not they are connected, followed by the configured sync.sources.
-func (o *otherMembers) Peers() []statesync.Peer {
+func (c *memberClient) Peers() []statesync.Peer {
 	var ids []string
-	for _, p := range o.peers.Allowed() {
-		if p.ID != o.cfg.ID {
+	for _, p := range c.peers.Allowed() {
+		if p.ID != c.self {
 			ids = append(ids, p.ID)
 		}
 	}
-	return append(o.members.Peers(ids), statesync.Sources(o.cfg.Sync.Sources)...)
+	return append(c.members.Peers(ids), statesync.Sources(c.sources)...)
 }
 
 // watchLeaderAfter is how long a read index request runs before we start watching for a leader change, which cancels
@@ -68,12 +81,12 @@ func (o *otherMembers) Peers() []statesync.Peer {
 const watchLeaderAfter = 10 * time.Millisecond
 
 // ReadIndex gets the read index from the leader, which may be this node.
-func (o *otherMembers) ReadIndex(ctx context.Context) (block.Height, error) {
-	v := o.view.Load()
+func (c *memberClient) ReadIndex(ctx context.Context) (block.Height, error) {
+	v := c.view.Load()
 	switch {
 	case v.Leading:
-		return o.loop.ReadIndex(ctx)
-	case v.Leader == "" || v.Leader == o.cfg.ID:
+		return c.loop.ReadIndex(ctx)
+	case v.Leader == "" || v.Leader == c.self:
 		return 0, fmt.Errorf("no leader is known")
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
@@ -82,11 +95,11 @@ func (o *otherMembers) ReadIndex(ctx context.Context) (block.Height, error) {
 	// that leader, so that the caller can immediately retry with the next leader. The watch starts after a delay
 	// because most responses arrive sooner, which saves the cost of setting it up.
 	watch := time.AfterFunc(watchLeaderAfter, func() {
-		o.view.Wait(ctx, func(now *replication.View) bool { return now.Leader != v.Leader })
+		c.view.Wait(ctx, func(now *replication.View) bool { return now.Leader != v.Leader })
 		cancel()
 	})
 	defer watch.Stop()
-	h, err := o.client.ReadIndex(ctx, v.Leader)
+	h, err := c.client.ReadIndex(ctx, v.Leader)
 	if err != nil {
 		return 0, fmt.Errorf("request the read index from %s: %w", v.Leader, err)
 	}
@@ -94,7 +107,7 @@ func (o *otherMembers) ReadIndex(ctx context.Context) (block.Height, error) {
 }
 
 // connectedPeers lists the sources from which individual blocks are fetched: the currently connected peers and
-// sync.sources. Snapshots use otherMembers.Peers instead, because a snapshot transfer must keep track of peers that
+// sync.sources. Snapshots use memberClient.Peers instead, because a snapshot transfer must keep track of peers that
 // are temporarily disconnected.
 type connectedPeers struct {
 	link    *peer.Link

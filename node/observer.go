@@ -15,106 +15,106 @@ import (
 )
 
 // loopObserver adapts Node to consensus.Observer. Its methods run in the owner loop, so they must never block.
-type loopObserver Node
+type loopObserver struct{ node *Node }
 
 // Configuration implements consensus.Observer.
-func (n *loopObserver) Configuration(cfg core.Configuration) {
-	n.membership.Observe(cfg)
-	n.recorder.Configuration(cfg)
+func (o loopObserver) Configuration(cfg core.Configuration) {
+	o.node.membership.Observe(cfg)
+	o.node.recorder.Configuration(cfg)
 }
 
 // Dropped implements consensus.Observer.
-func (n *loopObserver) Dropped() { n.metrics.dropped.Inc() }
+func (o loopObserver) Dropped() { o.node.metrics.dropped.Inc() }
 
 // ViewChanged publishes the new view and notifies the components of what changed. A new leader starts accepting
 // forwarded transactions before it publishes the view, so that it is ready by the time others see it as the leader.
-func (n *loopObserver) ViewChanged(old, v *replication.View) {
+func (o loopObserver) ViewChanged(old, v *replication.View) {
 	if v.Leading && (!old.Leading || v.Term != old.Term) {
-		n.submit.Lead(v.Term)
+		o.node.submit.Lead(v.Term)
 	}
-	n.view.Store(v)
+	o.node.view.Store(v)
 	if old.Leading && !v.Leading {
-		n.submit.Lead(0)
-		n.engine.EndLeadership()
+		o.node.submit.Lead(0)
+		o.node.engine.EndLeadership()
 	}
 	if v.Leader != old.Leader || v.Leading != old.Leading || v.Term != old.Term {
-		n.submit.LeaderChanged(v)
-		n.recordLeader(v)
+		o.node.submit.LeaderChanged(v)
+		o.recordLeader(v)
 	}
 	if v.TakeoverAcked && (!old.TakeoverAcked || v.Term != old.Term) {
-		n.submit.TakeoverAcked()
+		o.node.submit.TakeoverAcked()
 	}
-	if v.Leader != old.Leader && (v.Leader != n.cfg.ID || v.Leading) || v.Leading != old.Leading {
-		n.base.Events.Publish(api.Event{Leader: &api.LeaderEvent{Leader: v.Leader, Term: uint64(v.Term)}})
+	if v.Leader != old.Leader && (v.Leader != o.node.cfg.ID || v.Leading) || v.Leading != old.Leading {
+		o.node.base.Events.Publish(api.Event{Leader: &api.LeaderEvent{Leader: v.Leader, Term: uint64(v.Term)}})
 	}
 }
 
 // recordLeader adds the current leader to the leader history. If this node was elected, it counts as the leader only
 // once its takeover is complete.
-func (n *loopObserver) recordLeader(v *replication.View) {
+func (o loopObserver) recordLeader(v *replication.View) {
 	leader := v.Leader
-	if leader == n.cfg.ID && !v.Leading {
+	if leader == o.node.cfg.ID && !v.Leading {
 		leader = ""
 	}
 	now := time.Now()
 	// Date the leaderless period from the old leader's last message, not from when this node noticed that the leader
 	// was gone.
-	if old, _, _ := n.base.Leaders.Present(); old != leader && old != "" {
-		for _, m := range n.raft.Members() {
+	if old, _, _ := o.node.base.Leaders.Present(); old != leader && old != "" {
+		for _, m := range o.node.raft.Members() {
 			if string(m.ID) == old && m.Heard && !m.Self {
-				n.base.Leaders.Record("", v.Term, now.Add(-m.LastHeard))
+				o.node.base.Leaders.Record("", v.Term, now.Add(-m.LastHeard))
 			}
 		}
 	}
-	n.base.Leaders.Record(leader, v.Term, now)
-	if leader == n.cfg.ID {
-		n.base.Leaders.SetReason(v.Term, n.recorder.Cause())
+	o.node.base.Leaders.Record(leader, v.Term, now)
+	if leader == o.node.cfg.ID {
+		o.node.base.Leaders.SetReason(v.Term, o.node.recorder.Cause())
 	}
-	n.base.Monitor.CheckNow()
-	n.peerStatus.Poll()
+	o.node.base.Monitor.CheckNow()
+	o.node.peerStatus.Poll()
 }
 
 // Event updates the metrics and the log for an event from the replication core.
-func (n *loopObserver) Event(e replication.Event) {
+func (o loopObserver) Event(e replication.Event) {
 	about := func(line *zerolog.Event) *zerolog.Event {
 		return line.Str("event", e.Kind.String()).Stringer("block", e.Ref)
 	}
 	switch e.Kind {
 	case replication.EventCommitted:
-		for _, at := range n.engine.Committed(e.Ref.Height) {
-			n.metrics.commit.Observe(time.Since(at).Seconds())
+		for _, at := range o.node.engine.Committed(e.Ref.Height) {
+			o.node.metrics.commit.Observe(time.Since(at).Seconds())
 		}
 	case replication.EventTip:
 	case replication.EventAppended:
-		n.followLog.appended()
+		o.node.followLog.appended()
 	case replication.EventCut:
-		about(n.log.Warn()).Msg("truncated uncommitted blocks from the local chain")
+		about(o.node.log.Warn()).Msg("truncated uncommitted blocks from the local chain")
 	case replication.EventSynced:
-		n.followLog.synced(e.Ref, e.CTerm, time.Now())
+		o.node.followLog.synced(e.Ref, e.CTerm, time.Now())
 	case replication.EventTakeover:
-		about(n.log.Info()).Uint64("term", uint64(e.CTerm)).Msg("takeover complete, now serving as leader")
+		about(o.node.log.Info()).Uint64("term", uint64(e.CTerm)).Msg("takeover complete, now serving as leader")
 	case replication.EventVoterChainSkipped:
-		about(n.log.Warn()).Msg(
+		about(o.node.log.Warn()).Msg(
 			"could not fetch a voter's blocks; taking over without them, since the other voters form a majority")
 	case replication.EventNacked:
-		about(n.log.Error()).Str("leader", string(e.Peer)).
+		about(o.node.log.Error()).Str("leader", string(e.Peer)).
 			Msg("failed to reproduce the leader's block; not acknowledging any more blocks in this term")
-		n.base.Monitor.Note("refused", health.NewProblem(api.ReasonNondeterminism,
+		o.node.base.Monitor.Note("refused", health.NewProblem(api.ReasonNondeterminism,
 			"this node computed a different result from the leader %s for block %d",
 			e.Peer, e.Ref.Height), execution.TroubleLasts)
 	case replication.EventSnapshotInstalled:
-		about(n.log.Info()).Uint64("term", uint64(e.CTerm)).
+		about(o.node.log.Info()).Uint64("term", uint64(e.CTerm)).
 			Msg("installed snapshot; the local chain continues from this committed block")
 	case replication.EventPruned:
-		n.base.Installer.Pruned(e.Ref.Height, string(e.Peer))
+		o.node.base.Installer.Pruned(e.Ref.Height, string(e.Peer))
 	case replication.EventNotReproduced:
-		n.base.Installer.NotReproduced(e.Ref,
+		o.node.base.Installer.NotReproduced(e.Ref,
 			fmt.Errorf("block %d cannot be reproduced; %w", e.Ref.Height, chain.ErrNondeterministic))
 	case replication.EventRepaired:
-		about(n.log.Warn()).Uint64("term", uint64(e.CTerm)).
+		about(o.node.log.Warn()).Uint64("term", uint64(e.CTerm)).
 			Msg("corrupt local blocks were restored, or replaced by a later leader's blocks")
 	case replication.EventAlarm:
-		n.base.Monitor.Alarm(health.AlarmReplication)
-		about(n.log.Error()).Msg(e.Detail)
+		o.node.base.Monitor.Alarm(health.AlarmReplication)
+		about(o.node.log.Error()).Msg(e.Detail)
 	}
 }

@@ -22,6 +22,22 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
+// This file wires the components of a processor together. Their dependencies form a cycle: the election needs the
+// engine to execute blocks, the engine needs the cluster's clock and the disk's health, and both of those need the
+// election. Wiring therefore has two phases:
+//
+//  1. Create the components in order: the engine, the peer link, the election, the cluster components and the submit
+//     tracker. Each constructor receives the components that already exist.
+//  2. Bind the dependencies that point the other way, as soon as their targets exist. A component either has a method
+//     for this, such as Connect, or was given an adapter such as blockClock or peerHandler, which holds the Node and
+//     looks up its target on every call.
+//
+// A constructor must not call an adapter whose target is created later. By the time Run starts the components, every
+// target exists.
+//
+// Creating the peer link first would save a Connect call, but peer.New binds the port. A restarting leader must keep
+// refusing connections while it restores its chain, because the other members' failure detectors rely on the refusals.
+
 // makeParts restores the chain, creates the components that a processor needs in addition to base.Base, and wires them
 // together. It does not start anything.
 func (n *Node) makeParts() (err error) {
@@ -53,9 +69,12 @@ func (n *Node) makeParts() (err error) {
 	}
 	genesis := n.finals.Genesis().Hash()
 	n.oldBlocks = b.NewSyncClient(genesis, connectedPeers{n.link, n.members, cfg.Sync.Sources})
-	others := (*otherMembers)(n)
+	others := &memberClient{
+		self: cfg.ID, sources: cfg.Sync.Sources, raft: n.raft, loop: &n.loop, view: &n.view, peers: n.peers,
+		client: n.client, members: n.members, oldBlocks: n.oldBlocks,
+	}
 	err = b.Connect(n.finals, base.Role{
-		Node: n, Health: (*examination)(n), Follower: (*catchingUp)(n), Election: (*catchingUp)(n),
+		Node: n, Health: healthSource{n}, Follower: catchupAdapter{n}, Election: catchupAdapter{n},
 		Members: n.client, Backups: n.backups, Others: others, Blocks: n.oldBlocks,
 		States: b.NewSyncClient(genesis, others),
 	})
@@ -75,18 +94,18 @@ func (n *Node) makeParts() (err error) {
 	return b.SetElection(n.raft)
 }
 
-// nodeDisk implements execution.Disk by delegating to Node.health, which does not exist yet when the engine is
+// diskStatus implements execution.Disk by delegating to Node.health, which does not exist yet when the engine is
 // created.
-type nodeDisk Node
+type diskStatus struct{ node *Node }
 
-func (d *nodeDisk) NoSpace() bool { return d.health.NoSpace() }
+func (d diskStatus) NoSpace() bool { return d.node.health.NoSpace() }
 
 // makeEngine restores the chain from the store and creates the execution engine.
 func (n *Node) makeEngine() error {
 	if n.store.Import() == blockstore.Importing {
 		return blockstore.ErrImporting
 	}
-	cfg := n.base.ExecutionConfig((*engineObserver)(n))
+	cfg := n.base.ExecutionConfig(engineObserver{n})
 	cfg.Keys = n.keys
 	cfg.Cluster = n
 	cfg.MayObserve = !hasVote(n.store)
@@ -96,8 +115,8 @@ func (n *Node) makeEngine() error {
 	cfg.Trace = n.cfg.Trace
 	cfg.View = &n.view
 	cfg.Loop = &n.loop
-	cfg.Clock = (*nodeClock)(n)
-	cfg.Disk = (*nodeDisk)(n)
+	cfg.Clock = blockClock{n}
+	cfg.Disk = diskStatus{n}
 	cfg.Backups = n.backups
 	cfg.Speed = &n.speed
 	restored, err := n.restoreOrRepair(cfg)
@@ -118,7 +137,7 @@ func (n *Node) listenForPeers() (err error) {
 	cfg.ALPN = map[string]func(net.Conn, string){statesync.ALPN: func(c net.Conn, peer string) {
 		n.base.Sync.ServeConn(c, peer)
 	}}
-	if n.link, err = peer.New(cfg, (*peerHandler)(n), n.base.Logger("peer")); err != nil {
+	if n.link, err = peer.New(cfg, peerHandler{n}, n.base.Logger("peer")); err != nil {
 		return fmt.Errorf("peer link: %w", err)
 	}
 	n.client = peerapi.NewClient(n.link, n.base, n.metrics.malformed)
@@ -136,7 +155,7 @@ func (n *Node) makeElection() (err error) {
 	loop := consensus.Config{
 		ID: core.NodeID(cfg.ID), Genesis: n.finals.Genesis().Hash(), MinElection: cfg.Raftify.Timings().MinElection,
 		MaxInflight: cfg.Limits.Inflight, Store: n.store, Marker: n.marker, Signatures: n.engine.Signatures(),
-		Executor: n.engine, Peers: n.client, Observer: (*loopObserver)(n), Tasks: n.base,
+		Executor: n.engine, Peers: n.client, Observer: loopObserver{n}, Tasks: n.base,
 		Trace: cfg.Trace, Logger: n.log,
 	}
 	if err := n.loop.Open(loop, clock.Now()); err != nil {
@@ -180,7 +199,7 @@ func (n *Node) makeClusterParts() {
 		recoveredAt = at.UnixMilli()
 	}
 	n.peerStatus = cluster.NewPeerStatus(cluster.StatusConfig{
-		Self: (*peerHandler)(n), Election: n.raft, View: view, Clocks: n.clocks, Events: &n.base.Events,
+		Self: peerHandler{n}, Election: n.raft, View: view, Clocks: n.clocks, Events: &n.base.Events,
 		Lease: timings.LeaseDuration(), Leaders: n.base.Leaders, RecoveredAt: recoveredAt,
 	}, n.client)
 	n.membership = cluster.NewMembership(cluster.MembershipConfig{
@@ -206,7 +225,7 @@ func (n *Node) makeClusterParts() {
 	n.upgrades = cluster.NewUpgrades(upgrade)
 	n.wanted = cluster.NewWantedVersion(cfg.UpgradeTo, upgrade)
 	n.failures = cluster.NewFailureDetector(n.raft, n.client, n.peers, timings, n.link.Network())
-	n.genesisCheck = cluster.NewGenesisCheck((*peerHandler)(n).ChainIdentity(), n.client, n.log)
+	n.genesisCheck = cluster.NewGenesisCheck(peerHandler{n}.ChainIdentity(), n.client, n.log)
 	n.examiner.ElectionTimeout = timings.MinElection
 	n.prober = cluster.NewProber(n.raft, n.client)
 	var err error
@@ -219,11 +238,11 @@ func (n *Node) makeClusterParts() {
 	})
 }
 
-// nodeClock implements execution.Clock by delegating to Node.clocks, which does not exist yet when the engine is
+// blockClock implements execution.Clock by delegating to Node.clocks, which does not exist yet when the engine is
 // created.
-type nodeClock Node
+type blockClock struct{ node *Node }
 
 // BlockTimeMs implements execution.Clock.
-func (n *nodeClock) BlockTimeMs() (int64, bool) {
-	return n.clocks.BlockTimeMs()
+func (c blockClock) BlockTimeMs() (int64, bool) {
+	return c.node.clocks.BlockTimeMs()
 }

@@ -52,8 +52,8 @@ func (r *Replica) Ready() error {
 	return nil
 }
 
-// examination adapts a Replica to the health.Source interface, for use by the health monitor.
-type examination Replica
+// healthSource adapts a Replica to the health.Source interface, for use by the health monitor.
+type healthSource struct{ replica *Replica }
 
 // stuckAfter is how long a replica may wait for a block that the processors already have before it reports itself as
 // stuck.
@@ -94,8 +94,8 @@ func (r *Replica) describeRoute(urls []string) string {
 }
 
 // Examine implements health.Source.
-func (x *examination) Examine(now time.Time) []api.Problem {
-	r := (*Replica)(x)
+func (s healthSource) Examine(now time.Time) []api.Problem {
+	r := s.replica
 	problems, v := slices.Clone(r.disk.Problems()), r.upstream.view()
 	refusal := r.upstream.refusal.Load()
 	switch err := r.Ready(); {

@@ -9,8 +9,8 @@ import (
 // what they need.
 
 // Processors sends the replica's requests to the processors.
-type Processors = processors
+type Processors = processorClient
 
-func (r *Replica) Base() *base.Base        { return r.base }
-func (r *Replica) Processors() *Processors { return (*processors)(r) }
-func (r *Replica) Want(h block.Height)     { r.follower.want(h) }
+func (r *Replica) Base() *base.Base       { return r.base }
+func (r *Replica) Processors() Processors { return processorClient{r} }
+func (r *Replica) Want(h block.Height)    { r.follower.want(h) }

@@ -144,10 +144,10 @@ func (r *Replica) makeParts() (err error) {
 		Disk: cmp.Or(cfg.Machine.Disk, blockstore.Disk()), DataDir: cfg.DataDir, Store: b.Store,
 		FreeBytes: uint64(cfg.Limits.MinFreeBytes),
 	}, nil)
-	others := (*processors)(r)
+	others := processorClient{r}
 	return b.Connect(f.chain.Final(), base.Role{
 		Node: r, Follower: f, Others: others, Blocks: f.source, States: f.source,
-		Health: (*examination)(r),
+		Health: healthSource{r},
 	})
 }
 
