@@ -26,7 +26,7 @@ func GenesisMissing() *Error {
 func BadSignature() *Error {
 	return &Error{
 		Status: http.StatusUnauthorized, Code: CodeBadSignature,
-		Message: `invalid signature: it must be made with the payload's public key, over "baton/tx/v1\n" ` +
+		Message: `invalid signature: expected a signature by the payload's public_key over "baton/tx/v1\n" ` +
 			"followed by the payload",
 	}
 }
@@ -44,8 +44,8 @@ func BadNonce(expected uint64) *Error {
 func ReceiptGone() *Error {
 	return &Error{
 		Status: http.StatusGone, Code: CodeReceiptGone,
-		Message: "the nonce has been used and old receipts have been pruned: this transaction may have been " +
-			"executed, so do not sign it again with another nonce",
+		Message: "this transaction may have been executed, because its nonce is used and old receipts have been " +
+			"pruned: do not sign the transaction again with another nonce",
 	}
 }
 
@@ -88,7 +88,7 @@ func ChainLimit(after time.Duration) *Error {
 func NoSpace(after time.Duration) *Error {
 	return &Error{
 		Status: http.StatusInsufficientStorage, Code: CodeNoSpace,
-		Message:    "no node has room for new blocks: free disk space on the nodes; reads continue to work",
+		Message:    "no node has room for new blocks, so the cluster is read-only: free disk space on the nodes",
 		RetryAfter: orDefault(after),
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // ErrBadProof is returned when a state proof is invalid, for example because a tree node does not hash to the state
 // root, the nodes lead to a different key, or the proven and stated values differ.
-var ErrBadProof = errors.New("invalid proof")
+var ErrBadProof = merkle.ErrBadProof
 
 // Header contains all the fields that a block's hash covers, so the hash can be checked without the block's
 // transactions.
@@ -54,7 +54,8 @@ func (h *Header) Hash() (block.Hash, error) {
 		{"chain_id", h.ChainID}, {"chain_version", h.ChainVersion}, {"proposer", h.Proposer},
 	} {
 		if len(f.value) > block.MaxStringBytes {
-			return block.Hash{}, fmt.Errorf("block %d: %s of %d bytes: %w", h.Height, f.name, len(f.value), ErrBadBlock)
+			return block.Hash{}, fmt.Errorf("block %d: %s is too long (%d bytes): %w",
+				h.Height, f.name, len(f.value), ErrBadBlock)
 		}
 	}
 	header := h.Raw()
@@ -145,10 +146,14 @@ func (p *StateProof) Recompute() (block.Hash, error) {
 	}
 	value, present, err := merkle.VerifyProof(merkle.Hash(p.Header.StateRoot), p.Key, nodes)
 	if err != nil {
-		return block.Hash{}, fmt.Errorf("key %s: %w: %w", p.Key, ErrBadProof, err)
+		if !errors.Is(err, ErrBadProof) { // the key has an invalid size
+			err = fmt.Errorf("%w: %w", err, ErrBadProof)
+		}
+		return block.Hash{}, fmt.Errorf("key %s: %w", p.Key, err)
 	}
 	if present != p.Present || string(value) != string(p.Value) {
-		return block.Hash{}, fmt.Errorf("key %s: the proven and stated values differ: %w", p.Key, ErrBadProof)
+		return block.Hash{}, fmt.Errorf("key %s: the returned value does not match the proven value: %w",
+			p.Key, ErrBadProof)
 	}
 	return hash, nil
 }
@@ -188,11 +193,11 @@ func (p *StateProof) ChainGenesis() block.Hash {
 func (e *StateEntry) Check() error {
 	p := e.Proof
 	if p == nil {
-		return fmt.Errorf("state entry %s: no proof: %w", e.Key, ErrBadProof)
+		return fmt.Errorf("state entry %s: the response contains no proof: %w", e.Key, ErrBadProof)
 	}
 	if string(p.Key) != string(e.Key) || p.Present != e.Present || string(p.Value) != string(e.Value) ||
 		p.Header.Height != e.Height {
-		return fmt.Errorf("state entry %s: the proof is for another entry: %w", e.Key, ErrBadProof)
+		return fmt.Errorf("state entry %s: the proof is for a different key, value or height: %w", e.Key, ErrBadProof)
 	}
 	return nil
 }
@@ -213,7 +218,7 @@ func ReadProof(data []byte) (p *StateProof, account *Account, entry *StateEntry,
 		p = &StateProof{}
 		err = json.Unmarshal(data, p)
 	case kind.Proof == nil:
-		return nil, nil, nil, fmt.Errorf("read proof: the response contains no proof; request one with ?proof=1: %w",
+		return nil, nil, nil, fmt.Errorf("%w: the response contains no proof; repeat the request with ?proof=1",
 			ErrBadProof)
 	case kind.PublicKey != nil:
 		account = &Account{}

@@ -30,7 +30,7 @@ func (p *StreamPosition) UnmarshalText(text []byte) error {
 	height, err := strconv.ParseUint(heightText, 10, 63)
 	var hash block.Hash
 	if err != nil || hash.UnmarshalText([]byte(hashText)) != nil || hash.IsZero() {
-		return errors.New("not a stream position, which is a block's height and hash joined by a hyphen")
+		return errors.New("not a valid stream position: expected HEIGHT-HASH")
 	}
 	*p = StreamPosition{block.Height(height), hash}
 	return nil
@@ -45,6 +45,7 @@ func (e *BlockEvents) Position() StreamPosition { return StreamPosition{e.Height
 // ChainReplaced returns the 410 response for a position whose block is not on the chain.
 func ChainReplaced(p StreamPosition) *Error {
 	return &Error{Status: http.StatusGone, Code: CodeChainReplaced, Message: fmt.Sprintf(
-		"block %d with hash %s is not on this chain: a recovery or a restore may have discarded it, see RECOVERY.md",
+		"block %d with hash %s is not on this chain, and may have been discarded by a recovery or restore: "+
+			"see RECOVERY.md",
 		p.Height, p.Hash)}
 }

@@ -174,10 +174,12 @@ func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxErro
 			case err != nil:
 				return err
 			case results[0].Err == nil:
-				return fmt.Errorf("the application is not deterministic: it rejected %s with %q, then accepted it",
+				return fmt.Errorf("the application is not deterministic: transaction %s was rejected with %q, "+
+					"then accepted",
 					raw.Payload, refused.Message)
 			case results[0].Err.Message != refused.Message:
-				return fmt.Errorf("the application is not deterministic: it rejected %s with %q, then with %q",
+				return fmt.Errorf("the application is not deterministic: transaction %s was rejected with %q, "+
+					"then with %q",
 					raw.Payload, refused.Message, results[0].Err.Message)
 			}
 			return nil

@@ -20,8 +20,9 @@ func executeAgain(ex *chain.Executor, st *chain.State, blocks []*block.Block) er
 	for _, b := range blocks {
 		next, err := ex.Replay(st, b)
 		if err != nil {
-			return fmt.Errorf("on replaying the whole chain, %w (does the application keep state in a Go variable, "+
-				"such as a cache?)", ex.Diagnose(st, b, block.Result{}))
+			return fmt.Errorf("replay of the whole chain failed: %w; "+
+				"check whether the application keeps state in a Go variable, such as a cache",
+				ex.Diagnose(st, b, block.Result{}))
 		}
 		st = next
 	}
@@ -48,7 +49,7 @@ func mapChanged(reason string) bool { return strings.Contains(reason, chain.ErrM
 func checkPostponed(events *block.Events) error {
 	for i := 0; events != nil && i < len(events.List); i++ {
 		if e := events.List[i]; e.Type == chain.EventTimerPostponed && mapChanged(string(e.Fields)) {
-			return fmt.Errorf("a scheduled message in block %d: %s", events.Height, e.Fields)
+			return fmt.Errorf("a scheduled message was postponed in block %d: %s", events.Height, e.Fields)
 		}
 	}
 	return nil
@@ -95,6 +96,6 @@ func (w *limitWarnings) log(tb testing.TB) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, u := range w.highest {
-		tb.Logf("warning: %v: this will fail with more data", u)
+		tb.Logf("warning: %v, and may exceed the limit with more data", u)
 	}
 }

@@ -144,7 +144,7 @@ func (c *Cluster) checkAtEnd() {
 	if err := checkMigration(st); err != nil {
 		c.t.Error(err)
 	} else if p, _ := st.Postponed(); mapChanged(p.Reason) {
-		c.t.Errorf("a scheduled message %s: %s", p.Type, p.Reason)
+		c.t.Errorf("scheduled message %s was postponed: %s", p.Type, p.Reason)
 	}
 }
 
@@ -258,7 +258,7 @@ func (c *Cluster) Start(i int) {
 func (c *Cluster) Install(i int, apps ...chain.App) {
 	c.t.Helper()
 	if c.nodes[i] != nil {
-		c.t.Fatalf("node %d is running", i)
+		c.t.Fatalf("node %d is still running: call Stop first", i)
 	}
 	c.cfgs[i].Apps = apps
 }

@@ -93,10 +93,10 @@ func atSwitch(leader *atomic.Pointer[node.Node], fn func(*chain.Context) error) 
 // However the final trial fails, the leader reports the error, backs off, and accepts payments and the cancellation.
 func TestFailedFinalTrial(t *testing.T) {
 	for want, fail := range map[string]func(context.Context, *chain.Context) error{
-		"too much":            func(context.Context, *chain.Context) error { return errTooMuch },
-		"panicked":            func(context.Context, *chain.Context) error { panic("a surprise") },
-		"ended its goroutine": func(context.Context, *chain.Context) error { runtime.Goexit(); return nil },
-		"hung":                func(test context.Context, _ *chain.Context) error { <-test.Done(); return nil },
+		"too much":              func(context.Context, *chain.Context) error { return errTooMuch },
+		"panicked":              func(context.Context, *chain.Context) error { panic("a surprise") },
+		"called runtime.Goexit": func(context.Context, *chain.Context) error { runtime.Goexit(); return nil },
+		"hung":                  func(test context.Context, _ *chain.Context) error { <-test.Done(); return nil },
 		"took too long": func(_ context.Context, ctx *chain.Context) (err error) {
 			for ; err == nil; <-time.After(100 * time.Millisecond) {
 				err = savings.Set(ctx, 1, 1)

@@ -128,7 +128,7 @@ func TestErrMapChangedFailsEveryTest(t *testing.T) {
 	}
 	unlisted := newEscrow("1", chain.NewMap[uint64, held]("locks"), escrowIDs)
 	text := failureOf(t, unlisted, escrowOptions(), func(c *Chain) { c.Send("ann", deposit{1}) })
-	if !strings.Contains(text, "locks has entries, and version 1 does not list it") {
+	if !strings.Contains(text, "locks has entries, but is not declared by version 1") {
 		t.Errorf("a first version without a list: %q", text)
 	}
 }
@@ -290,9 +290,9 @@ func TestHalfOfALimitIsAWarning(t *testing.T) {
 	}))
 	o := Options{Genesis: func(g *chain.Genesis) { g.TxAccesses = 100 }}
 	for want, m := range map[string]any{
-		"":                                    open{0, 20},
-		"the message open uses 61 of 100 acc": open{0, 30},
-		"of 65536 bytes of the application's": say{33_000},
+		"": open{0, 20},
+		"the message open uses 61 of 100 state accesses": open{0, 30},
+		"of 65536 bytes of the application's":            say{33_000},
 	} {
 		f := outcomeOf(t, app, o, func(c *Chain) { c.Send("ann", m) })
 		if f.text != "" || !strings.Contains(f.log, want) || (want == "") != (f.log == "") {

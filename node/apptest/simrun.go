@@ -424,7 +424,7 @@ func (r *simRun) apply(ctx context.Context, b *block.Block) {
 	r.mu.Unlock()
 	for _, e := range events {
 		if e.Type == chain.EventTimerFailed || e.Type == chain.EventTimerPostponed {
-			r.checkReason(string(e.Fields), fmt.Sprintf("a scheduled message in block %d: %s", b.Header.Height,
+			r.checkReason(string(e.Fields), fmt.Sprintf("a scheduled message failed in block %d: %s", b.Header.Height,
 				e.Fields))
 		}
 	}
@@ -447,7 +447,7 @@ func (r *simRun) replay() {
 		return
 	}
 	if err := executeAgain(r.ex, r.indexer.first, r.blocks); err != nil {
-		r.failure = &failure{notDeterministic, fmt.Sprint("at a different date and ", err)}
+		r.failure = &failure{notDeterministic, fmt.Sprint("with the clock set to a different date, ", err)}
 	}
 }
 

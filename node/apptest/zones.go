@@ -65,7 +65,8 @@ func runZoneSubprocess(t *testing.T) error {
 		return fmt.Errorf("the test failed when repeated with other time zones: %w\n%s", err, out)
 	}
 	if bytes.Contains(out, []byte("testing: warning: no tests to run")) {
-		return fmt.Errorf("cannot repeat %s with other time zones: its name must be the same in every run", t.Name())
+		return fmt.Errorf("cannot repeat test %s with other time zones: the test name must be the same in every run",
+			t.Name())
 	}
 	return nil
 }

@@ -35,7 +35,7 @@ func (k PublicKey) CheckOwner() error {
 	case bytes.HasSuffix(k[:], padding):
 		return fmt.Errorf("%w: an Ethereum address must start with 0x, or be padded with 24 zeros in front", ErrNoOwner)
 	case !block.OnCurve(k):
-		return fmt.Errorf("%w: it is not a valid Ed25519 key", ErrNoOwner)
+		return fmt.Errorf("%w: the account ID is not a valid Ed25519 key", ErrNoOwner)
 	}
 	return nil
 }

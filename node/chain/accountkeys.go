@@ -75,7 +75,8 @@ func (m *KeyMessage) execute(r *execution, ctx *Context) error {
 		return err
 	}
 	if keys.Quorum > len(keys.PublicKeys) {
-		return fmt.Errorf("the account would be locked: it would need %d keys and have %d", keys.Quorum,
+		return fmt.Errorf("the account would be locked: its threshold (%d) would exceed its number of keys (%d)",
+			keys.Quorum,
 			len(keys.PublicKeys))
 	}
 	changed := r.overlay.change(cell)
@@ -104,7 +105,7 @@ func (m *KeyMessage) apply(keys *SignerSet, wallets bool) error {
 	case wallet && !wallets:
 		return errors.New("external wallets can sign only on a chain with a bridge")
 	case !wallet && !block.OnCurve(m.PublicKey):
-		return fmt.Errorf("nobody can sign for %s: it is not a valid Ed25519 key", m.PublicKey)
+		return fmt.Errorf("%s is not a valid Ed25519 key", m.PublicKey)
 	default:
 		keys.PublicKeys = slices.Insert(keys.PublicKeys, i, m.PublicKey)
 	}
@@ -129,12 +130,12 @@ func signersOf(raw *block.Tx, own, account PublicKey) (signers []PublicKey, faul
 	}
 	for _, s := range raw.Signatures {
 		if slices.Contains(signers, PublicKey(s.PublicKey)) {
-			return nil, txErrorf(Malformed, "%s has signed twice", s.PublicKey)
+			return nil, txErrorf(Malformed, "key %s has signed twice", s.PublicKey)
 		}
 		signers = append(signers, PublicKey(s.PublicKey))
 	}
 	if i := slices.IndexFunc(signers, func(k PublicKey) bool { return !block.SafeKey(k) }); i >= 0 {
-		return nil, txErrorf(BadSignature, "%s is %s: anybody can sign for it", signers[i], ErrUnsafeKey)
+		return nil, txErrorf(BadSignature, "signer %s is %s", signers[i], ErrUnsafeKey)
 	}
 	return signers, nil
 }
@@ -171,7 +172,7 @@ func (a *account) authorizes(tx *Tx) *TxError {
 		}
 	}
 	if len(signers) < keys.Quorum {
-		return txErrorf(BadSignature, "the account %s needs %d signatures, and the transaction has %d", tx.sender,
+		return txErrorf(BadSignature, "account %s needs %d signatures, but the transaction has %d", tx.sender,
 			keys.Quorum, len(signers))
 	}
 	return nil

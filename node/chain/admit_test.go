@@ -67,7 +67,7 @@ func TestNoop(t *testing.T) {
 		ws[0].messages(1, 0, transferJSON(stranger.pub, "gold", "1")),
 		stranger.messages(0, 0, transferJSON(ws[0].pub, "gold", "1")), stranger.messages(1, 0, noop),
 		stranger.messages(2, 0, setThresholdJSON+","+noop))...)
-	wantOutcomes(t, results, errNewAccount.Error(), "", "nonce 0, expected 1", "", "", "", errNoFunds.Error())
+	wantOutcomes(t, results, errNewAccount.Error(), "", "nonce is 0, expected 1", "", "", "", errNoFunds.Error())
 
 	g := testGenesis(ws)
 	g.App = fmt.Appendf(nil, `{"fee":"600","fee_to":"%s"}`, ws[1].pub)

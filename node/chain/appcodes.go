@@ -74,5 +74,5 @@ func rejectf(code, format string, args ...any) *TxError {
 
 // leaderOnlyError returns the rejection for a client that submits a transaction for which [Tx.LeaderOnly] is true.
 func (t *Tx) leaderOnlyError() *TxError {
-	return rejectf(codeLeaderOnly, "only the leader sends %s", t.Types())
+	return rejectf(codeLeaderOnly, "only the leader can send messages of type %s", t.Types())
 }

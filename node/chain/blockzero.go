@@ -97,8 +97,8 @@ func (e *Executor) findBlockZero(dir GenesisStore, store merkle.NodeStore, opts 
 		b, st, err = e.executeGenesis(store, opts...)
 	}
 	if errors.Is(err, ErrNoCode) {
-		err = fmt.Errorf(`%w, and the genesis file has no valid "block0" section: add the one that `+
-			"`config check` prints on a stopped node that has the chain", err)
+		err = fmt.Errorf(`%w, and the genesis file has no valid "block0" section: add the section that `+
+			"`config check` prints on a stopped node of this chain", err)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, errDir)
@@ -171,7 +171,7 @@ func (e *Executor) executeGenesis(store merkle.NodeStore, opts ...merkle.Option)
 			return err
 		}
 		if err := own.AppFields().Err(); err != nil {
-			return fmt.Errorf("section app of the genesis file: %w", err)
+			return fmt.Errorf("app section of the genesis file: %w", err)
 		}
 		return nil
 	}); err != nil {

@@ -216,8 +216,8 @@ func BenchmarkWorstTransaction(b *testing.B) {
 			s.tree = tt.prepare.commit(b, &Context{overlay: newOverlay(s.tree), app: app.Name()}, tt.entries)
 			for b.Loop() {
 				_, _, results := mustBuild(b, e, s, mustParse(b, e, scriptTx(ws[0], 0, 0))...)
-				if reason := fmt.Sprint(results[0].Err); !strings.Contains(reason, "accesses the state") &&
-					!strings.Contains(reason, "events are limited") {
+				if reason := fmt.Sprint(results[0].Err); !strings.Contains(reason, "state accesses") &&
+					!strings.Contains(reason, "events exceed the limit") {
 					b.Fatalf("the transaction did not reach a limit: %s", reason)
 				}
 			}

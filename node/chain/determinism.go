@@ -100,13 +100,13 @@ type NondeterminismError struct {
 
 // Error returns a message that includes the transaction, the key and both values.
 func (e *NondeterminismError) Error() string {
-	what := "its result"
+	what := "the result"
 	if e.Key != "" {
 		what = e.Key
 	}
 	return fmt.Sprintf(
-		"the application is not deterministic: in two executions of transaction %s (block %d, "+
-			"index %d) %s is %s and %s",
+		"the application is not deterministic: transaction %s (block %d, index %d) was executed twice, "+
+			"and %s was first %s and then %s",
 		e.Tx, e.Height, e.Index, what, e.First, e.Second)
 }
 
@@ -166,7 +166,7 @@ func (e *Executor) Diagnose(parent *State, b *block.Block, stored block.Result) 
 }
 
 func (e *Executor) difference(parent *State, b *block.Block, stored block.Result) string {
-	const unknown = "executing it produces a different state"
+	const unknown = "executing the block produces a different state"
 	now, err := e.Record(parent, b)
 	if err != nil || len(now.txs) == 0 {
 		return unknown
@@ -183,8 +183,8 @@ func (e *Executor) difference(parent *State, b *block.Block, stored block.Result
 			break
 		}
 		if d := now.Compare(again); d != nil {
-			return fmt.Sprintf("in two executions of %s, %s is %s and %s", now.name(d.Index),
-				cmp.Or(d.Key, "its result"), d.First, d.Second)
+			return fmt.Sprintf("%s was executed twice, and %s was first %s and then %s", now.name(d.Index),
+				cmp.Or(d.Key, "the result"), d.First, d.Second)
 		}
 	}
 	if len(now.txs) == 1 {
@@ -224,10 +224,10 @@ func (r *Recording) otherWrite(parent *State, writeSet []byte) string {
 		}
 		switch i, writes := writer[key]; {
 		case writes && !bytes.Equal(r.txs[i].changes[key], old):
-			return fmt.Sprintf("after %s, %s is %s, but on the chain it is %s", r.name(i), describeKey(key),
+			return fmt.Sprintf("after %s, %s is %s, but the chain recorded %s", r.name(i), describeKey(key),
 				describeValue(r.txs[i].changes[key], true), describeValue(old, wrote))
 		case !writes && !bytes.Equal(before, old):
-			return fmt.Sprintf("%s is unchanged, but on the chain it is %s", describeKey(key), describeValue(old, true))
+			return fmt.Sprintf("%s is unchanged, but the chain recorded %s", describeKey(key), describeValue(old, true))
 		}
 	}
 	return ""
@@ -245,7 +245,7 @@ func (r *Recording) otherEvent(events *block.Events) string {
 			if emitted {
 				text = describeValue(now, true)
 			}
-			return fmt.Sprintf("in %s, %s is %s, but on the chain it is %s", r.name(int(e.Tx)), describeKey(key), text,
+			return fmt.Sprintf("in %s, %s is %s, but the chain recorded %s", r.name(int(e.Tx)), describeKey(key), text,
 				describeValue(then, true))
 		}
 		counts[e.Tx]++
@@ -270,7 +270,7 @@ func describeKey(key string) string {
 	case strings.HasPrefix(key, keyEvents):
 		return "event " + key[len(keyEvents):]
 	case strings.HasPrefix(key, timePrefix) && key != keyLastTimer:
-		return fmt.Sprintf("the scheduled message with the timer %d", timerOfKey(key))
+		return fmt.Sprintf("the scheduled message with timer %d", timerOfKey(key))
 	case strings.HasPrefix(key, appPrefix):
 		_, own, _ := strings.Cut(key, "\x00")
 		return fmt.Sprintf("the key %q", own)

@@ -63,7 +63,7 @@ func (e *Executor) DryRun(
 	case err != nil:
 		return nil, fmt.Errorf("dry run: %w", err)
 	case ex.loads.missing != "":
-		return nil, rejectf(codeOracleFailed, "a dry run cannot load oracle request %s",
+		return nil, rejectf(codeOracleFailed, "a dry run cannot fetch oracle data (request %s)",
 			codec.Quoted([]byte(ex.loads.missing)))
 	case fault != nil:
 		return nil, fault

@@ -124,7 +124,7 @@ func (ex *execution) nextDue() (*scheduledMessage, error) {
 func (ex *execution) checkDue(tx *Tx) (TxOutcome, *TxError, error) {
 	if tx.runsDue() != (tx.sender == ex.timekeeper) {
 		return OutcomeRejected, rejectf(codeLeaderOnly,
-			"only the timekeeper account can send %s, and it can send nothing else", RunTimer), nil
+			"only the timekeeper account can send %s, and that account cannot send other message types", RunTimer), nil
 	}
 	if tx.LeaderOnly() {
 		return OutcomeIncluded, nil, nil
@@ -180,7 +180,7 @@ func (ex *execution) run(ctx *Context, w *scheduledMessage) error {
 	// The error is deliberately not wrapped. A Reject from Decode is meant for a client, and would cause the scheduled
 	// message to be dropped instead of postponed.
 	if err != nil {
-		return fmt.Errorf("version %s cannot decode it: %s", ex.code.app.CodeVersion(), err.Error())
+		return fmt.Errorf("version %s cannot decode the scheduled message: %s", ex.code.app.CodeVersion(), err.Error())
 	}
 	// Derive the handler's TxHash from a payload without a failure reason, so that the handler sees the same hash when
 	// nodes run it again to verify a failure.
@@ -203,7 +203,7 @@ func (ex *execution) recordFailure(ctx *Context, w *scheduledMessage, reason str
 		return err
 	}
 	if fault == nil {
-		return fmt.Errorf("%s is recorded as failed, but does not fail", w)
+		return fmt.Errorf("%s is recorded as failed, but succeeds on this node", w)
 	}
 	ex.overlay.rollback()
 	cell, err := ex.overlay.account(ex.timekeeper)
@@ -318,7 +318,7 @@ func (b *blockBuilder) addScheduled(w *scheduledMessage) error {
 }
 
 func noRoomFault() *TxError {
-	return txErrorf(Rejected, "the writes of the due scheduled messages would exceed limits.growth_rate")
+	return txErrorf(Rejected, "executing the scheduled messages that are due would exceed limits.growth_rate")
 }
 
 func shortReason(text string) string {

@@ -327,8 +327,8 @@ func TestScheduledIsBounded(t *testing.T) {
 func TestFailureOfScheduledIsAnEvent(t *testing.T) {
 	for text, reason := range map[string]string{
 		"bad error": "it is", "bad silence": "with an empty message", "bad panic": "panicked: it is bad",
-		"bad exit": "ended its goroutine", "bad loop": "accesses the state more than",
-		"bad bytes": "bytes that it writes", "bad rejection": "it is refused", "bad for now": "it is early",
+		"bad exit": "called runtime.Goexit", "bad loop": "state accesses",
+		"bad bytes": "bytes written", "bad rejection": "it is refused", "bad for now": "it is early",
 		"bad pair": "would overflow",
 	} {
 		l := newTimedChain(t, newSchedulerApp("a"))

@@ -95,7 +95,7 @@ func TestEventsOfBalances(t *testing.T) {
 		"a forged transfer": {run: emit("transfer"), refusal: "reserved for built-in events"},
 		"a forged deposit":  {run: emit("bridge.deposit"), refusal: "reserved for built-in events"},
 		"many payments":     {run: payOften(10_000), want: strings.Repeat("transfer ", 10_000) + "done "},
-		"too many payments": {run: payOften(20_000), refusal: "moves assets too often"},
+		"too many payments": {run: payOften(20_000), refusal: "so many asset transfers"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			app := scripted{Handlers{On("run", func(ctx *Context, _ struct{}) error { return c.run(ctx) })}}

@@ -54,7 +54,7 @@ func TestBuildResults(t *testing.T) {
 		t.Errorf("behind: %+v", v.Err)
 	}
 	for i, text := range map[int]string{
-		1: "holds 600 native, 601 are needed", 6: `unknown asset "silver"`, 7: "holds 0 gold, 1 are needed",
+		1: "holds 600 native, but needs 601", 6: `unknown asset "silver"`, 7: "holds 0 gold, but needs 1",
 	} {
 		if v := results[i]; v.Err.Kind != Rejected || !strings.Contains(v.Err.Message, text) {
 			t.Errorf("candidate %d: %v, want %q", i, v.Err, text)
@@ -261,12 +261,12 @@ func TestApplyRefusesBadBlocks(t *testing.T) {
 		want error
 		text string
 	}{
-		"chain":         {header(func(h *block.Header) { h.ChainID = "other" }), ErrInvalidBlock, `chain id "other"`},
+		"chain":         {header(func(h *block.Header) { h.ChainID = "other" }), ErrInvalidBlock, `chain ID is "other"`},
 		"height":        {header(func(h *block.Header) { h.Height++ }), ErrInvalidBlock, "height"},
 		"parent":        {header(func(h *block.Header) { h.Parent[0] ^= 1 }), ErrInvalidBlock, "parent"},
 		"time":          {header(func(h *block.Header) { h.TimeMs = s.TimeMs() - 1 }), ErrInvalidBlock, "time"},
 		"version":       {header(func(h *block.Header) { h.ChainVersion = "2" }), ErrInvalidBlock, "chain version"},
-		"tx root":       {&lying, ErrInvalidBlock, "hash to"},
+		"tx root":       {&lying, ErrInvalidBlock, "transaction root"},
 		"empty":         {block.New(good.Header, nil), ErrInvalidBlock, "no transactions"},
 		"root":          {header(func(h *block.Header) { h.StateRoot[0] ^= 1 }), ErrRootMismatch, ""},
 		"missing tx":    {block.New(good.Header, raw[1:]), ErrRootMismatch, ""},

@@ -76,7 +76,7 @@ func (g *Genesis) AppFields() *Fields {
 	f := &Fields{}
 	if len(g.App) > 0 {
 		var err error
-		if f, err = ParseFields(g.App, "the section app"); err != nil {
+		if f, err = ParseFields(g.App, "the app section"); err != nil {
 			f = &Fields{err: err} // Validate reports this error too
 		}
 	}
@@ -93,12 +93,12 @@ func (g *Genesis) canonicalApp() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := newFields(v, "it"); err != nil {
+	if _, err := newFields(v, "the section"); err != nil {
 		return nil, err
 	}
 	text := v.appendCanonical(nil)
 	if len(text) > merkle.MaxValueBytes {
-		return nil, fmt.Errorf("%d bytes, the limit is %d", len(text), merkle.MaxValueBytes)
+		return nil, fmt.Errorf("the section has %d bytes, the limit is %d", len(text), merkle.MaxValueBytes)
 	}
 	return text, nil
 }
@@ -210,7 +210,7 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 // empty.
 func readModules(file *Fields, modules []Module) (used []Module, err error) {
 	if file.Has(bridgeModule) && !hasBridgeModule(modules) && len(file.Objects(bridgeModule)) > 0 {
-		return nil, errors.New(bridgeModule + ": this binary was built without that module (node/modules/bridge)")
+		return nil, errors.New(bridgeModule + ": this binary was built without the bridge module (node/modules/bridge)")
 	}
 	for _, m := range modules {
 		if !file.Has(m.Name()) {
@@ -269,7 +269,8 @@ func readBalances(v value) (map[PublicKey]map[string]Amount, error) {
 			asset, number := holdings.list[j].name, holdings.list[j].value
 			a, err := ParseAmount(string(number.text))
 			if err != nil || number.kind != kindString {
-				return nil, fmt.Errorf("%s: %s: not a string with a plain decimal integer below 2^256", k,
+				return nil, fmt.Errorf("%s: the amount of %s must be a string containing a plain decimal integer "+
+					"below 2^256", k,
 					codec.Quoted(asset))
 			}
 			byAsset[string(asset)] = a
@@ -287,7 +288,7 @@ func (g *Genesis) Validate() error {
 	}
 	for _, f := range []struct{ field, value string }{{"chain_id", g.ChainID}, {"chain_version", g.ChainVersion}} {
 		if !codec.ValidName(f.value) {
-			report("%s: %s is not 1 to %d of the characters A-Z a-z 0-9 . _ : / -", f.field,
+			report("%s: %s is not a valid name (1 to %d characters from A-Z a-z 0-9 . _ : / -)", f.field,
 				codec.Quoted([]byte(f.value)),
 				codec.MaxNameBytes)
 		}
@@ -296,7 +297,7 @@ func (g *Genesis) Validate() error {
 		report("created: %s is not between 1970 and 9999", g.Created.Format(time.RFC3339))
 	}
 	if !block.SafeKey(g.Processor.PublicKey) {
-		report("processor.public_key: is %s", ErrUnsafeKey)
+		report("processor.public_key is %s", ErrUnsafeKey)
 	}
 	for _, s := range []struct {
 		field string
@@ -310,7 +311,7 @@ func (g *Genesis) Validate() error {
 		report("root: must have at most %d public_keys, and must not include the processor key", block.MaxRootKeys)
 	}
 	if g.TxAccesses > maxTxAccesses {
-		report("tx_accesses: %d is above %d", g.TxAccesses, maxTxAccesses)
+		report("tx_accesses: %d exceeds the limit of %d", g.TxAccesses, maxTxAccesses)
 	}
 	if len(g.App) > 0 {
 		if _, err := g.canonicalApp(); err != nil {
@@ -318,11 +319,11 @@ func (g *Genesis) Validate() error {
 		}
 	}
 	if g.Processor.Bridge != (PublicKey{}) && !g.wallets() {
-		report("processor.bridge: is only for a chain with bridges")
+		report("processor.bridge is set, but the chain has no bridges")
 	}
 	for i, m := range g.Modules {
 		if slices.ContainsFunc(g.Modules[:i], func(other Module) bool { return other.Name() == m.Name() }) {
-			report("%s: appears twice", m.Name())
+			report("section %s appears twice", m.Name())
 		}
 		m.Validate(g, report)
 	}
@@ -342,7 +343,7 @@ func (g *Genesis) validateBalances(report func(format string, args ...any)) {
 		g.reportBalances(report)
 	}
 	if !fits {
-		report("balances: all accounts together hold 2^256 or more of an asset")
+		report("balances: the total supply of each asset must be below 2^256")
 	}
 	if len(supply) > maxAssets {
 		report("balances: %d assets, the limit is %d", len(supply), maxAssets)
@@ -354,21 +355,21 @@ func (g *Genesis) reportBalances(report func(format string, args ...any)) {
 	for _, k := range g.accounts() {
 		byAsset := g.Balances[k]
 		if !block.SafeKey(k) {
-			report("balances.%s: is %s", k, ErrUnsafeKey)
+			report("balances.%s is %s", k, ErrUnsafeKey)
 		}
 		if len(byAsset) == 0 {
-			report("balances.%s: is empty", k)
+			report("balances.%s is empty", k)
 		}
 		if len(byAsset) > maxHoldings { // the account could outgrow its state entry as its balances increase
 			report("balances.%s: %d assets, the limit is %d", k, len(byAsset), maxHoldings)
 		}
 		for _, asset := range slices.Sorted(maps.Keys(byAsset)) {
 			if !codec.ValidName(asset) {
-				report("balances.%s: asset %s is not 1 to %d of the characters A-Z a-z 0-9 . _ : / -",
+				report("balances.%s: asset %s is not a valid name (1 to %d characters from A-Z a-z 0-9 . _ : / -)",
 					k, codec.Quoted([]byte(asset)), codec.MaxNameBytes)
 			}
 			if byAsset[asset].IsZero() {
-				report("balances.%s.%s: is zero", k, asset)
+				report("balances.%s.%s is zero", k, asset)
 			}
 		}
 	}
@@ -384,7 +385,7 @@ func (s *SignerSet) Problem() string {
 	case s.Quorum < 0 || s.Quorum > n:
 		return fmt.Sprintf("quorum %d is out of range for %d public_keys", s.Quorum, n)
 	case s.Quorum == 0 && n > 0:
-		return "quorum 0 would allow everybody to act; it must be at least 1"
+		return "quorum must be at least 1"
 	case len(slices.Compact(sorted)) != n:
 		return "a public key appears twice"
 	}

@@ -62,7 +62,7 @@ func TestParseGenesisRefuses(t *testing.T) {
 		},
 		{"unknown field in processor", `"processor":{`, `"processor":{"x":1,`, "processor"},
 		{"quorum above", `"quorum":1`, `"quorum":3`, "listeners: quorum 3"},
-		{"quorum zero", `"quorum":1`, `"quorum":0`, "listeners: quorum 0"},
+		{"quorum zero", `"quorum":1`, `"quorum":0`, "listeners: quorum must be at least 1"},
 		{"quorum negative", `"quorum":1`, `"quorum":-1`, "quorum"},
 		{"listener twice", `["` + a + `","` + b + `"]`, `["` + a + `","` + strings.ToUpper(a) + `"]`, "twice"},
 		{"listener bad", `["` + a, `["` + a[1:], "public_keys[0]"},

@@ -28,7 +28,7 @@ func TestWrittenBytesAreBounded(t *testing.T) {
 		t.Errorf("the result has %d bytes", size)
 	}
 	for _, m := range []any{store{10, 1e6}, store{200, 1e6}, plan{Text: strings.Repeat("x", 8000), Count: 1300}} {
-		if _, results := l.after(0, l.tx(m)); !strings.Contains(fmt.Sprint(results[0].Err), "bytes that it writes") {
+		if _, results := l.after(0, l.tx(m)); !strings.Contains(fmt.Sprint(results[0].Err), "bytes written") {
 			t.Errorf("%.40v: %+v", m, results[0])
 		}
 	}

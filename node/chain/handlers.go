@@ -150,7 +150,7 @@ func (h Handlers) problem() error {
 	var problems []error
 	for i := range h {
 		if h[i].handle == nil && !h[i].dueOnly {
-			problems = append(problems, errors.New("a Handler is empty: create it with On"))
+			problems = append(problems, errors.New("a Handler is empty: create handlers with chain.On"))
 		} else if h[i].handle == nil {
 			problems = append(problems, h[i].err)
 		} else if h[i].err != nil {
@@ -181,7 +181,7 @@ func EncodeMessage(app App, m any) (json.RawMessage, error) {
 		return nil, fmt.Errorf("message %T: %w", m, err)
 	}
 	if text[0] != '{' {
-		return nil, fmt.Errorf("message %T: it does not encode as a JSON object", m)
+		return nil, fmt.Errorf("message %T does not encode as a JSON object", m)
 	}
 	h, ok := app.(interface{ typesOf(t reflect.Type) []string })
 	if !ok {
@@ -189,7 +189,8 @@ func EncodeMessage(app App, m any) (json.RawMessage, error) {
 	}
 	switch types := h.typesOf(reflect.TypeOf(m)); {
 	case len(types) > 1:
-		return nil, fmt.Errorf("message %T: it is registered for the types %q, so it must specify its type", m, types)
+		return nil, fmt.Errorf("message %T is registered for several types (%q): "+
+			"embed the message in a struct that has a type field", m, types)
 	case len(types) == 1:
 		head := fmt.Sprintf(`{"type":%q`, types[0])
 		if len(text) > len("{}") {

@@ -124,8 +124,8 @@ func TestHandlersRefuseTypes(t *testing.T) {
 		) error {
 			return nil
 		}),
-		"create it with On": {},
-		"appears twice":     On("put", func(*Context, putMessage) error { return nil }),
+		"create handlers with chain.On": {},
+		"appears twice":                 On("put", func(*Context, putMessage) error { return nil }),
 	} {
 		if _, err := New(g, newShop(h)); !errors.Is(err, ErrBadApp) || !strings.Contains(err.Error(), problem) {
 			t.Errorf("%s: %v", problem, err)

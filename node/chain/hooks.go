@@ -22,7 +22,8 @@ func (c *appCode) readHooks() error {
 			return fmt.Errorf("OnMigrate is registered twice for version %s", h.from)
 		}
 		if h.from == c.app.CodeVersion() {
-			return fmt.Errorf("OnMigrate names this version, %s: it must name the previous version", h.from)
+			return fmt.Errorf("OnMigrate names the application's own version %s: pass the previous version instead",
+				h.from)
 		}
 		c.migrateFrom[h.from] = h.migrate
 	}
@@ -46,22 +47,23 @@ func checkMethods(app App) error {
 	}
 	var problems []error
 	if handlersOf(app) == nil && containsHooks(reflect.ValueOf(app), maxWrappers) {
-		problems = append(problems, errors.New("an OnAdmit or OnMigrate is never called, because the application does "+
-			"not embed its Handlers: embed them, or the concrete type that embeds them, instead of a chain.App"))
+		problems = append(problems, errors.New("an OnAdmit or OnMigrate hook is never called, because the "+
+			"application does not embed its Handlers: "+
+			"embed the concrete application type instead of the chain.App interface"))
 	}
 	if _, ok := pointer.MethodByName("Admit"); ok {
 		problems = append(problems, errors.New(
-			"the method Admit is never called: make it a function, and add chain.OnAdmit(admit) to the Handlers"))
+			"the method Admit is never called: register a function with chain.OnAdmit(admit) instead"))
 	}
 	if _, ok := pointer.MethodByName("Migrate"); ok {
-		problems = append(problems, errors.New("the method Migrate is never called: make it a function, and add "+
-			"chain.OnMigrate(previousVersion, migrate) to the Handlers"))
+		problems = append(problems, errors.New("the method Migrate is never called: "+
+			"register a function with chain.OnMigrate(previousVersion, migrate) instead"))
 	}
 	callable := optionalMethods(passed)
 	for i, m := range optionalMethods(pointer) {
 		if m.Name != callable[i].Name {
 			problems = append(problems, fmt.Errorf("the method %s is never called, because it has a pointer receiver "+
-				"and the application is passed as a value: give it a value receiver", m.Name))
+				"and the application is passed by value: use a value receiver", m.Name))
 		}
 	}
 	return errors.Join(problems...)

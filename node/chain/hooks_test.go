@@ -107,7 +107,7 @@ func TestLostHookIsRejected(t *testing.T) {
 		{pointerCommands{h}, "method Commands is"},
 		{newHooked("1", admit, admit), "OnAdmit is registered twice"},
 		{newHooked("1", migrate, migrate), "OnMigrate is registered twice"},
-		{newHooked("0", migrate), "must name the previous version"},
+		{newHooked("0", migrate), "pass the previous version"},
 		{newHooked("1", OnAdmit(nil)), "OnAdmit: the function is nil"},
 		{newHooked("1", OnMigrate("0", nil)), "OnMigrate: the function is nil"},
 		{newHooked("1", OnMigrate("", migrate.migrate)), "OnMigrate: version"},
@@ -137,7 +137,7 @@ func TestMigrationIsNotInherited(t *testing.T) {
 		next         App
 		ran, refusal string
 	}{
-		{newHooked("c", from("a")), "", "has a migration from a, but the chain switches from b"},
+		{newHooked("c", from("a")), "", "has a migration from a, but the chain is upgrading from b"},
 		{newHooked("c", from("a"), from("b")), "b", "<nil>"},
 		{newHooked("c"), "", "<nil>"},
 		{Renamed(newHooked("b", from("a")), []string{"c"})[0], "", "<nil>"},

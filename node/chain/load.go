@@ -64,7 +64,7 @@ type Answer struct {
 func (c *Context) Load(request string) ([]byte, error) {
 	l := c.loads
 	if l == nil || c.tx == nil {
-		return nil, fmt.Errorf("%w oracle data outside a client transaction", ErrLoad)
+		return nil, fmt.Errorf("%w outside a client transaction", ErrLoad)
 	}
 	c.overlay.access()
 	if l.err != nil {
@@ -167,12 +167,13 @@ func decodeAnswers(f *Fields) (*answersMessage, error) {
 			return nil, err
 		}
 		if !validRequest(request) || len(data) > MaxAnswerBytes {
-			return nil, errors.New("an oracle request or response has an invalid size")
+			return nil, fmt.Errorf("an oracle request (%d bytes) or its response (%d bytes) has an invalid size",
+				len(request), len(data))
 		}
 		m.Answers = append(m.Answers, Answer{Request: request, Data: data})
 	}
 	if n := len(m.Answers); f.Err() == nil && (n == 0 || n > MaxLoads) {
-		return nil, fmt.Errorf("%d oracle responses, expected 1 to %d", n, MaxLoads)
+		return nil, fmt.Errorf("the message contains %d oracle responses, expected 1 to %d", n, MaxLoads)
 	}
 	return m, f.Err()
 }
@@ -191,7 +192,7 @@ func (m *answersMessage) execute(r *execution, ctx *Context) error {
 	case err != nil:
 		return err
 	case ctx.tx.sender != now.processor || ctx.tx.signers != nil:
-		return errors.New("not signed by the processor's key")
+		return errors.New("the oracle responses are not signed by the processor key")
 	case m.Tx != r.loads.tx || len(m.Answers) != len(r.loads.used):
 		return errors.New("the preceding transaction did not use these oracle responses")
 	}
@@ -217,7 +218,7 @@ func (b *blockBuilder) needsAnswer() TxResult {
 	case b.spec.Key == nil:
 		why = "only the leader can fetch oracle responses"
 	case len(l.fetched) >= MaxLoads: // also stops a transaction that makes a new request on every execution
-		why = fmt.Sprintf("the transaction has made more than %d different requests", MaxLoads)
+		why = fmt.Sprintf("the transaction has made more than %d different oracle requests", MaxLoads)
 	default:
 		return TxResult{Outcome: OutcomeLoading, Request: l.missing}
 	}
@@ -234,7 +235,7 @@ func (b *blockBuilder) appendWithAnswers(tx *Tx) (TxResult, error) {
 		"messages": []answersMessage{{OracleResponses, tx.hash, ex.loads.used}},
 	})
 	if err != nil {
-		return TxResult{}, fmt.Errorf("encode answers: %w", err)
+		return TxResult{}, fmt.Errorf("encode oracle responses: %w", err)
 	}
 	answers := block.SignTx(b.spec.Key, payload)
 	if tx.Size()+answers.Size() > b.left.bytes || b.left.txs < 2 {

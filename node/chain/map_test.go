@@ -369,15 +369,15 @@ func TestBadDeclarationsOfMaps(t *testing.T) {
 	index := NewIndex("i", func(int, int) int { return 0 })
 	NewMap("first", index)
 	for want, declare := range map[string]func(){
-		"its name":        func() { NewMap[int, int]("a\x00") },
-		"in a key":        func() { NewMap[float64, int]("a") },
-		"rounded":         func() { NewMap[int, []struct{ Rate float32 }]("a") },
-		"not be stored":   func() { NewValue[struct{ n int }]("a") },
-		"cannot be store": func() { NewValue[any]("a") },
-		"give it a name":  func() { NewValue[deposit]("a") },
-		"two fields":      func() { NewValue[repriced]("a") },
-		"another Map":     func() { NewMap("second", index) },
-		"needs oldKey": func() {
+		"the name":          func() { NewMap[int, int]("a\x00") },
+		"in a key":          func() { NewMap[float64, int]("a") },
+		"rounded":           func() { NewMap[int, []struct{ Rate float32 }]("a") },
+		"not be stored":     func() { NewValue[struct{ n int }]("a") },
+		"cannot be store":   func() { NewValue[any]("a") },
+		"use a named field": func() { NewValue[deposit]("a") },
+		"two fields":        func() { NewValue[repriced]("a") },
+		"another Map":       func() { NewMap("second", index) },
+		"requires an oldKey": func() {
 			MovedMap("b", NewMap[int, int]("a"), func(_, v int) (string, int) { return "", v }, nil)
 		},
 	} {

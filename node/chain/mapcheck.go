@@ -212,8 +212,8 @@ func (c *appCode) checkScheduled(ctx context.Context, s *State, running *appCode
 				return nil //nolint:nilerr // see above
 			}
 		}
-		return fmt.Errorf("%w: version %s cannot decode %s (%s): keep its OnTime and its struct while such messages "+
-			"wait, or make a new field optional with omitempty", ErrBadSchedule, c.app.CodeVersion(), w, err.Error())
+		return fmt.Errorf("%w: version %s cannot decode %s (%s): see \"Changing a scheduled message\" in UPGRADES.md",
+			ErrBadSchedule, c.app.CodeVersion(), w, err.Error())
 	})
 }
 
@@ -221,7 +221,8 @@ func (c *appCode) checkScheduled(ctx context.Context, s *State, running *appCode
 // every entry, including entries that the running version has yet to write.
 func (c *appCode) checkDeclarations(r Reader, running *appCode) error {
 	if name, before := c.app.Name(), running.app.Name(); name != before {
-		return fmt.Errorf("%w: the application is named %s, but its state is stored under %s: keep the name",
+		return fmt.Errorf("%w: the application is named %s, but its state is stored under the name %s: "+
+			"restore the original name",
 			ErrMapChanged, name, before)
 	}
 	for _, before := range running.maps {
@@ -233,7 +234,7 @@ func (c *appCode) checkDeclarations(r Reader, running *appCode) error {
 			continue // a hotfix has broken the running version's declaration, so rely on the stored state
 		}
 		if !bytes.Equal(before.form, m.form) {
-			return m.changed("it was stored with %s, but is declared with %s", before.form, m.form)
+			return m.changed("stored with %s, but declared with %s", before.form, m.form)
 		}
 		if err := m.key.checkReads(before.key); err != nil {
 			return m.changed("%v", err)
@@ -266,12 +267,13 @@ func (c *appCode) checkListed(r Reader, moving *MigrationProgress) error {
 			return err
 		}
 		if hasEntries && moving != nil && c.findMigration(moving.Names[0]) == nil {
-			return fmt.Errorf("%w: the migration %s has not finished, and version %s lacks it: wait until `upgrade "+
-				"status` no longer lists the migration", ErrMapChanged, moving.Names[0], c.app.CodeVersion())
+			return fmt.Errorf("%w: migration %s has not finished, and is missing from version %s: "+
+				"wait until `upgrade status` no longer lists the migration",
+				ErrMapChanged, moving.Names[0], c.app.CodeVersion())
 		}
 		if hasEntries {
-			return fmt.Errorf("%w: %s has entries, and version %s does not list it: add it, or the MovedMap that "+
-				"takes it over, to chain.Uses in the Handlers", ErrMapChanged, name, c.app.CodeVersion())
+			return fmt.Errorf("%w: map %s has entries, but is not declared by version %s: add the map, "+
+				"or the MovedMap that replaces it, to chain.Uses", ErrMapChanged, name, c.app.CodeVersion())
 		}
 	}
 	return nil
@@ -330,7 +332,7 @@ func (m *Map[K, V]) checkEntry(r Reader, stored, text []byte, written bool) erro
 			return err
 		}
 		if !found {
-			return m.changed("the function of the index %s now returns a different key for the entry %v",
+			return m.changed("the key function of index %s now returns a different key for entry %v",
 				index.ordering().name, e.Key)
 		}
 	}
@@ -343,9 +345,9 @@ func (m *Map[K, V]) changed(format string, args ...any) error {
 
 // changed returns an [ErrMapChanged] that names the map, describes the incompatibility, and suggests a migration.
 func (d mapDescription) changed(format string, args ...any) error {
-	cure := fmt.Sprintf("keep the old declaration, and list chain.MovedMap(%q, old, …) in chain.Uses", d.name+"-2")
+	cure := fmt.Sprintf("migrate the old map by adding chain.MovedMap(%q, old, …) to chain.Uses", d.name+"-2")
 	if len(d.key) == 0 {
-		cure = "keep the old Value, give the new one another name, and fill it with chain.OnMigrate"
+		cure = "use chain.OnMigrate to copy the old Value into a Value with a new name"
 	}
 	return fmt.Errorf("%w: %s: %s: %s", ErrMapChanged, d.name, fmt.Sprintf(format, args...), cure)
 }

@@ -74,7 +74,7 @@ func TestTrialComparesMaps(t *testing.T) {
 			NewMap("locks", byAmount(func(l withoutNote) uint32 { return l.Amount })), `"note"`, false,
 		},
 		"another function": {NewMap("locks", byAmount(func(l lock) uint32 { return ^l.Amount })), "function", true},
-		"another name":     {NewMap("escrows", byAmount(amount)), "does not list it", true},
+		"another name":     {NewMap("escrows", byAmount(amount)), "is not declared by version", true},
 	} {
 		l := lockChain(t, 3, func(*Map[uint64, lock]) Handler { return Uses(c.next) })
 		observer := newExecutor(t, l.leader.genesis, newSchedulerApp("b", Uses(c.next)))

@@ -37,7 +37,7 @@ func TestCheckStateConvertsEveryEntry(t *testing.T) {
 			grow := func(n uint64, _ lock) (uint64, string) { return n, padded(n, 2<<20) }
 			return Uses(MovedMap("locks-2", old, grow, nil))
 		},
-		"oldKey does not undo": func(old *Map[uint64, lock]) Handler {
+		"oldKey does not map the new key back": func(old *Map[uint64, lock]) Handler {
 			return Uses(MovedMap("locks-2", old, keepLock, func(n uint64) (uint64, bool) { return n, n != rare }))
 		},
 		"divide by zero": func(old *Map[uint64, lock]) Handler {

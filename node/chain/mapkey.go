@@ -58,7 +58,7 @@ func keyLayoutOf(t reflect.Type) (keyLayout, error) {
 	case t.Kind() == reflect.Array && t.Elem() == reflect.TypeFor[byte]() && t.Len() > 0:
 		return keyLayout{{kind: keyBytes, size: t.Len(), typ: t}}, nil
 	case t.Kind() != reflect.Struct:
-		return nil, fmt.Errorf("%s cannot be used in a key", t)
+		return nil, fmt.Errorf("type %s cannot be used in a key", t)
 	}
 	var layout keyLayout
 	for i := range t.NumField() {

@@ -102,7 +102,7 @@ func splitKey(text string) ([]string, error) {
 		return []string{text}, nil
 	}
 	if !json.Valid([]byte(text)) {
-		return nil, errors.New("it is not valid JSON")
+		return nil, errors.New("not valid JSON")
 	}
 	elements := []json.RawMessage{json.RawMessage(text)}
 	if text[0] == '[' {

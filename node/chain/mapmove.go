@@ -54,7 +54,7 @@ func MovedMap[OldK, OldV, K, V any](
 		// The type assertion succeeds if and only if K and OldK are the same type.
 		oldKey, m.sameKeys = any(func(key K) (K, bool) { return key, true }).(func(K) (OldK, bool))
 		if !m.sameKeys {
-			mustDeclare(name, errors.New("a MovedMap with a different key type needs oldKey"))
+			mustDeclare(name, errors.New("a MovedMap that changes the key type requires an oldKey function"))
 		}
 	}
 	m.old = &move[OldK, OldV, K, V]{from: old, to: m, convert: convert, oldKey: oldKey}
@@ -92,7 +92,8 @@ type move[OldK, OldV, K, V any] struct {
 func (m *move[OldK, OldV, K, V]) converted(key OldK, value OldV) (e Entry[K, V], err error) {
 	newKey, newValue := m.convert(key, value)
 	if back, ok := m.oldKey(newKey); !ok || !m.from.sameKey(back, key) {
-		return e, fmt.Errorf("%s: convert returns the key %v for %v, but oldKey does not undo that", m.to.name, newKey,
+		return e, fmt.Errorf("map %s: convert returns the new key %v for the old key %v, "+
+			"but oldKey does not map the new key back to the old key", m.to.name, newKey,
 			key)
 	}
 	e.Key = newKey
@@ -199,7 +200,8 @@ func (m *move[OldK, OldV, K, V]) checkIndexes(before Entry[OldK, OldV], after En
 		o := index.ordering()
 		old := m.sameOrder(o)
 		if old != nil && !bytes.Equal(old.indexKey(before), o.indexKey(after)) {
-			return fmt.Errorf("%s: the entry %v gets a different key in the index %s, so the index needs a new name",
+			return fmt.Errorf("map %s: the migration changes the key of entry %v in index %s: "+
+				"give the index a new name",
 				m.to.name, after.Key, o.name)
 		}
 	}

@@ -52,7 +52,7 @@ func (e *Executor) ProveMapEntry(ctx context.Context, s *State, name, key string
 	}
 	proven, err := p.Verify(s.Root(), name, key)
 	if err == nil && proven.Value == nil && entry.Value != nil {
-		err = errors.New("the entry is stored in a map that has been replaced, so it cannot be proved")
+		err = errors.New("the entry is stored in a map that has been replaced")
 	}
 	if err != nil {
 		return MapEntry{}, nil, fmt.Errorf("%w: %w", ErrQuery, err)
@@ -85,7 +85,7 @@ func (p *MapProof) Verify(root block.Hash, name, key string) (MapEntry, error) {
 	}
 	next, replaced, err := merkle.VerifyProof(merkle.Hash(root), []byte(keyReplacedPrefix+name), p.Replacement)
 	if err != nil {
-		return MapEntry{}, fmt.Errorf("replacement: %w", err)
+		return MapEntry{}, fmt.Errorf("proof of the map's replacement record: %w", err)
 	}
 	if replaced {
 		return MapEntry{}, fmt.Errorf("the map has been replaced by %q", next)
@@ -111,11 +111,11 @@ func (p *MapProof) verifyStored(root merkle.Hash, name, key string) (MapEntry, e
 	entry, schemaKey := MapEntry{Map: name}, MapSchemaKey(p.App, name)
 	schema, written, err := merkle.VerifyProof(root, schemaKey, p.Schema)
 	if err != nil {
-		return entry, fmt.Errorf("schema: %w", err)
+		return entry, fmt.Errorf("proof of the map's schema: %w", err)
 	}
 	// Every map is empty under a false App name. A chain has one App, so if it has any keys, they start with its name.
 	if n := merkle.SharedPrefix(schemaKey, p.Schema); n >= len(appPrefix) && n < len(appKey(p.App, nil)) {
-		return entry, fmt.Errorf("the application is not named %q", p.App)
+		return entry, fmt.Errorf("the chain's application is not named %q", p.App)
 	}
 	if !written {
 		return entry, nil // the schema is stored with the first entry, and never deleted
@@ -130,7 +130,7 @@ func (p *MapProof) verifyStored(root merkle.Hash, name, key string) (MapEntry, e
 	}
 	entry.Key = l.format(stored[len(valuePrefix(name)):])
 	if entry.Value, _, err = merkle.VerifyProof(root, appKey(p.App, stored), p.Entry); err != nil {
-		return entry, fmt.Errorf("entry: %w", err)
+		return entry, fmt.Errorf("proof of the entry: %w", err)
 	}
 	return entry, nil
 }

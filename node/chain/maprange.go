@@ -181,7 +181,7 @@ func (o *order[K, V]) visitPage(
 
 func (o *order[K, V]) visit(r Reader, b bounds, fn visitor[K, V]) error {
 	if o.m == nil {
-		return errors.New("the index does not belong to a Map: pass it to NewMap")
+		return errors.New("the index does not belong to a Map: pass the index to NewMap")
 	}
 	if _, err := o.m.checkForm(r); err != nil {
 		return err
@@ -221,7 +221,7 @@ func (o *order[K, V]) entry(r Reader, stored, text []byte) (e Entry[K, V], err e
 		if text, found, err = r.Get(stored); err != nil {
 			return e, err
 		} else if !found {
-			return e, o.m.changed("the function of the index %s has changed", o.name)
+			return e, o.m.changed("the key function of index %s has changed", o.name)
 		}
 	}
 	if e.Key, err = o.m.decodeKey(stored); err != nil {

@@ -128,9 +128,10 @@ func (e *Executor) readableMap(s *State, name string) (m *versionMap, app string
 	case err != nil:
 		return nil, "", fmt.Errorf("read state: %w", err)
 	case replaced:
-		return nil, "", fmt.Errorf("%w %q: it has been replaced by %q", ErrNoMap, name, next)
+		return nil, "", fmt.Errorf("%w %q: the map has been replaced by %q", ErrNoMap, name, next)
 	}
-	return nil, "", fmt.Errorf("%w %.80q: version %s does not list it in chain.Uses", ErrNoMap, name, s.AppVersion())
+	return nil, "", fmt.Errorf("%w %.80q: version %s does not list the map in chain.Uses",
+		ErrNoMap, name, s.AppVersion())
 }
 
 // queryMap calls read with the limits and the errors of a query.
@@ -148,7 +149,7 @@ func (s *State) queryMap(ctx context.Context, app string, read func(r Reader) er
 func (l keyLayout) storedKey(app, name, key string) ([]byte, error) {
 	stored, err := l.parse(valuePrefix(name), key)
 	if err == nil && len(appKey(app, stored)) > merkle.MaxKeyBytes {
-		return nil, l.badKey(key, "it is too long to be stored")
+		return nil, l.badKey(key, "the key is too long to be stored")
 	}
 	return stored, err
 }

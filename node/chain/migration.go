@@ -125,7 +125,7 @@ func (ex *execution) beginMigrations() error {
 	}
 	for _, name := range p.Names {
 		if ex.code.findMigration(name) == nil {
-			return fmt.Errorf("the migration %s has not finished, and version %s lacks it", name,
+			return fmt.Errorf("migration %s has not finished, and is missing from version %s", name,
 				ex.code.app.CodeVersion())
 		}
 	}
@@ -269,7 +269,7 @@ func (ex *execution) tryStep() (entries int, err error) {
 	})
 	switch {
 	case ex.overlay.ctx.Err() != nil:
-		return 0, fmt.Errorf("it took too long: %w", ex.overlay.ctx.Err())
+		return 0, fmt.Errorf("the trial migration took too long: %w", ex.overlay.ctx.Err())
 	case fault != nil && err == nil:
 		return 0, errors.New(fault.Message)
 	}

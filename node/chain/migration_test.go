@@ -160,7 +160,7 @@ func TestMigrationThatFailsIsCorrected(t *testing.T) {
 	l.after(time.Second)
 	l.wantNotes("the chain goes on")
 	if _, err := l.leader.TryMigrate(t.Context(), l.state, "c"); err == nil ||
-		!strings.Contains(err.Error(), "lacks it") {
+		!strings.Contains(err.Error(), "is missing from version") {
 		t.Errorf("a version without the migration: %v", err)
 	}
 	minted := p.Entries

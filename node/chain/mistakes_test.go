@@ -122,12 +122,12 @@ func TestRejectionsAndSigners(t *testing.T) {
 		},
 		"too_poor false":                             func(*Context) error { return errors.Join(ErrInsufficientFunds, Reject("too_poor", "")) },
 		"closed true":                                func(*Context) error { return RejectForNow("closed", "") },
-		"map_moving true the entries":                func(*Context) error { return ErrMoving },
+		"map_moving true the map's entries":          func(*Context) error { return ErrMoving },
 		"app_failed false the application panicked:": func(*Context) error { return Reject("no code", "") },
 		" false signed: true": func(ctx *Context) error {
 			return fmt.Errorf("signed: %v", slices.Equal(ctx.Signers(), []PublicKey{ctx.Sender()}))
 		},
-		"bad_schedule false bad scheduled message: no Handler takes a chain.Transfer": func(ctx *Context) error {
+		"bad_schedule false invalid scheduled message: no handler is registered for type chain.Transfer": func(ctx *Context) error {
 			_, err := ctx.At(time.Time{}, Transfer{})
 			return err
 		},
@@ -150,13 +150,13 @@ func TestDiagnose(t *testing.T) {
 	}{
 		{true, func(ctx *Context, call int) error {
 			return ctx.Set([]byte("day"), fmt.Append(nil, min(call, 2)))
-		}, `the key "day" is "2", but on the chain it is "1"`},
+		}, `the key "day" is "2", but the chain recorded "1"`},
 		{true, func(ctx *Context, call int) error {
 			return ctx.Emit(fmt.Sprint("day", min(call, 2)), nil)
-		}, `event 0 is "day2 {}", but on the chain it is "day1 {}"`},
+		}, `event 0 is "day2 {}", but the chain recorded "day1 {}"`},
 		{false, func(ctx *Context, call int) error {
 			return ctx.Set([]byte("calls"), fmt.Append(nil, call))
-		}, `(index 0), the key "calls" is "2" and "3"`},
+		}, `(index 0) was executed twice, and the key "calls" was first "2" and then "3"`},
 		{false, func(_ *Context, call int) error {
 			return []error{nil, errors.New("too late")}[min(call, 2)-1]
 		}, "(index 0) is now refused (rejected: too late)"},

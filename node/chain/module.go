@@ -113,8 +113,8 @@ func hasBridgeModule(modules []Module) bool {
 // genesis file disagree about which modules exist.
 func (e *Executor) activeModules(s *State) ([]activeModule, error) {
 	if s.params.hasBridges && !hasBridgeModule(e.genesis.Modules) {
-		return nil, fmt.Errorf("%w: the state has bridges, but the genesis file has none, or this binary was built "+
-			"without that module (package node/modules/bridge)", ErrBadGenesis)
+		return nil, fmt.Errorf("%w: the state contains bridges, but either the genesis file declares no bridges or "+
+			"this binary lacks the bridge module (node/modules/bridge)", ErrBadGenesis)
 	}
 	var active []activeModule
 	for _, m := range e.genesis.Modules {
@@ -123,7 +123,7 @@ func (e *Executor) activeModules(s *State) ([]activeModule, error) {
 			return nil, err
 		}
 		if p == nil {
-			return nil, fmt.Errorf("%w: it has no parameters for the section %s", ErrBadState, m.Name())
+			return nil, fmt.Errorf("%w: the parameters of module %s are missing", ErrBadState, m.Name())
 		}
 		active = append(active, activeModule{m, p})
 	}

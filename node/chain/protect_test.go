@@ -76,7 +76,7 @@ func TestPanicOfTheAppRejectsItsTransaction(t *testing.T) {
 		{"error", "the application panicked: own error"},
 		{"pointer", "the application panicked: *[]int"},
 		{"method", "the application panicked: <nil>"},
-		{"exit", "the application ended its goroutine"},
+		{"exit", "the application called runtime.Goexit"},
 		{"long", strings.Repeat("ä", maxMessage/2)},
 	}
 	var txs []*Tx
@@ -111,8 +111,8 @@ func TestPanicOfTheAppRejectsItsTransaction(t *testing.T) {
 		t.Errorf("a panic in Decode: %v", err)
 	}
 	if _, err := e.Parse(fault(0, "exit while decoding")); kindOf(err) != Malformed ||
-		!strings.Contains(err.Error(), "ended its goroutine") {
-		t.Errorf("Decode ended its goroutine: %v", err)
+		!strings.Contains(err.Error(), "called runtime.Goexit") {
+		t.Errorf("Decode called runtime.Goexit: %v", err)
 	}
 }
 

@@ -103,7 +103,7 @@ func (q Queries) queryProblem() error {
 		case !codec.ValidName(h.typ.Path):
 			h.err = ErrBadName
 		case slices.ContainsFunc(q[:i], func(other QueryHandler) bool { return other.typ.Path == h.typ.Path }):
-			h.err = errors.New("it appears twice")
+			h.err = errors.New("the path is registered twice")
 		}
 		if h.err != nil {
 			problems = append(problems, fmt.Errorf("query %q: %w", h.typ.Path, h.err))
@@ -159,7 +159,7 @@ func readArg(text string, into reflect.Value) (problem string) {
 	case into.Kind() == reflect.Bool:
 		on, err := strconv.ParseBool(text)
 		if err != nil {
-			return "is neither true nor false"
+			return "must be true or false"
 		}
 		into.SetBool(on)
 	case into.CanInt():

@@ -36,7 +36,7 @@ func TestTypedQueries(t *testing.T) {
 		"search?type=a&type=b":    `the parameter "type" is given more than once`,
 		"search?type=a&limt=1":    `unknown parameter "limt"`,
 		"search?type=a&limit=256": `the parameter "limit" is not a plain integer from 0 to 2^8-1`,
-		"search?type=a&open=yes":  `the parameter "open" is neither true nor false`,
+		"search?type=a&open=yes":  `the parameter "open" must be true or false`,
 		"search?type=a&above=-1":  `the parameter "above" is invalid`,
 	} {
 		u, _ := url.Parse(query)

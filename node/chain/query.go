@@ -32,7 +32,7 @@ var (
 	// client.
 	ErrQuery = errors.New("the application rejected the query")
 	// ErrQueryTooLarge is returned by [Executor.Query] for a query that reads or returns too much.
-	ErrQueryTooLarge = errors.New("the query reads or returns too much: ask for less at a time")
+	ErrQueryTooLarge = errors.New("the query reads or returns too much data: request a smaller range")
 )
 
 // QueryPanicError is returned by [Executor.Query] when the App panics.
@@ -83,7 +83,7 @@ func (e *Executor) query(
 			return fmt.Errorf("%w: %w", ErrQuery, err)
 		}
 		if answer, err = codec.CompactJSON(v); err != nil {
-			return fmt.Errorf("%w: its response cannot be encoded as JSON: %w", ErrQuery, err)
+			return fmt.Errorf("%w: the result cannot be encoded as JSON: %w", ErrQuery, err)
 		}
 		return nil
 	})
@@ -128,7 +128,7 @@ func (c *Context) read(ctx context.Context, limit int, fn func(r Reader) error) 
 	case o.err != nil:
 		return o.err
 	case ctx.Err() != nil:
-		return fmt.Errorf("query of the application: %w", ctx.Err())
+		return fmt.Errorf("application query: %w", ctx.Err())
 	case o.exhausted != nil:
 		return ErrQueryTooLarge
 	case panicked:

@@ -84,7 +84,7 @@ func (o *overlay) firstOfQueue(prefix string) (key []byte, first queued, err err
 func (p *params) readNextDue(tree *merkle.Map) error {
 	first, err := newOverlay(tree).firstQueued(p.switches())
 	if err != nil {
-		return fmt.Errorf("read the queue of messages: %w", err)
+		return fmt.Errorf("read the scheduled message queue: %w", err)
 	}
 	p.dueMs = first.dueMs
 	return nil

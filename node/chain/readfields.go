@@ -153,7 +153,7 @@ func decoderOf(t reflect.Type, zero bool, depth int) (decoder, error) {
 	case reflect.Struct:
 		layout, err := layoutAt(t, depth+1)
 		return decoder{kindObject, func(v value, into reflect.Value) string {
-			f, err := newFields(v, "it")
+			f, err := newFields(v, "the value")
 			if err == nil {
 				readStruct(f, layout, into)
 				err = f.Err()
@@ -208,10 +208,10 @@ func readSlice(v value, into reflect.Value, element decoder) string {
 	for i := range v.list {
 		e := v.list[i].value
 		if !e.is(element.kind) {
-			return fmt.Sprintf("has %s at %d, expected %s", e.kind, i, element.kind)
+			return fmt.Sprintf("has %s at index %d, expected %s", e.kind, i, element.kind)
 		}
 		if problem := element.read(e, into.Index(i)); problem != "" {
-			return fmt.Sprintf("has an element %d that %s", i, problem)
+			return fmt.Sprintf("has an element at index %d that %s", i, problem)
 		}
 	}
 	return ""

@@ -127,7 +127,7 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 		return err
 	}, rejected)
 	if ctx.Err() != nil {
-		return fmt.Errorf("it took too long: %w", ctx.Err())
+		return fmt.Errorf("the trial migration took too long: %w", ctx.Err())
 	}
 	if err != nil {
 		return err

@@ -36,7 +36,8 @@ func decodeRotateProcessor(f *Fields) (*rotationMessage, error) {
 
 func (m *rotationMessage) execute(r *execution, ctx *Context) error {
 	if r.included > 0 || m.From != r.height || block.Key(ctx.tx.sender) != m.PublicKey {
-		return fmt.Errorf("the new key must send this as the first transaction of block %d", m.From)
+		return fmt.Errorf("a key rotation must be the first transaction of block %d, "+
+			"and must be sent by the new processor key", m.From)
 	}
 	signers := r.parent.params.signers
 	if _, err := signers.Append(r.genesis, m.Rotation); err != nil {
@@ -95,7 +96,7 @@ func (p *params) readSigners(first PublicKey, get func(key []byte) ([]byte, bool
 		}
 		one, err := block.DecodeRotations(data)
 		if err != nil || len(one) != 1 {
-			return errors.Join(fmt.Errorf("%w: rotation %d", ErrBadState, i), err)
+			return errors.Join(fmt.Errorf("%w: cannot decode key rotation %d", ErrBadState, i), err)
 		}
 		p.signers.Rotations = append(p.signers.Rotations, one[0])
 	}

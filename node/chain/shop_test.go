@@ -432,7 +432,7 @@ func TestAccessesAreLimited(t *testing.T) {
 		run = loop
 		before := c.s.Root()
 		fault := c.send(0, typed("put", map[string]any{"key": "x"}), typed("loop", map[string]any{}))
-		if fault == nil || !strings.Contains(fault.Message, "more than 100000 times") ||
+		if fault == nil || !strings.Contains(fault.Message, "limit of 100000 state accesses") ||
 			!strings.Contains(string(fault.Stack), "TestAccessesAreLimited") {
 			t.Errorf("%s: %v, stack %s", name, fault, fault.Stack)
 		}
@@ -523,7 +523,7 @@ func TestRecordingsDiffer(t *testing.T) {
 	for typ, want := range map[string][]string{
 		"put":   nil,
 		"now":   {`the key "now"`},
-		"once":  {"its result", "again"},
+		"once":  {"the result", "again"},
 		"event": {"event 0", `{\"n\":`},
 	} {
 		n = 0

@@ -48,7 +48,7 @@ func (c *Context) At(t time.Time, message any) (Timer, error) {
 		return 0, err
 	}
 	if t.UTC().Year() > 9999 {
-		return 0, fmt.Errorf("%w: its time is after the year 9999", ErrBadSchedule)
+		return 0, fmt.Errorf("%w: the scheduled time is after the year 9999", ErrBadSchedule)
 	}
 	dueMs := c.timeMs + 1
 	if t.After(c.Time()) {
@@ -205,7 +205,7 @@ func (w *scheduledMessage) encode() []byte {
 // decodeScheduled decodes the output of encode. It returns [ErrBadState] for anything else.
 func decodeScheduled(t Timer, data []byte) (*scheduledMessage, error) {
 	if len(data) < scheduledHeadBytes || data[0] != workVersion {
-		return nil, fmt.Errorf("%w: the message of timer %d", ErrBadState, t)
+		return nil, fmt.Errorf("%w: cannot decode the scheduled message of timer %d", ErrBadState, t)
 	}
 	return &scheduledMessage{
 		timer: t, dueMs: int64(binary.BigEndian.Uint64(data[1:])),
@@ -301,9 +301,10 @@ func (c *appCode) encodeScheduled(message any) ([]byte, error) {
 			maxWorkBytes)
 	}
 	if _, err := c.decodeScheduled(text); err != nil && (&scheduledMessage{message: text}).messageType() == "" {
-		return nil, fmt.Errorf("%w: no Handler takes a %T: add one with OnTime", ErrBadSchedule, message)
+		return nil, fmt.Errorf("%w: no handler is registered for type %T: register a handler with chain.OnTime",
+			ErrBadSchedule, message)
 	} else if err != nil {
-		return nil, fmt.Errorf("%w: the App cannot decode message %T: %w", ErrBadSchedule, message, err)
+		return nil, fmt.Errorf("%w: the application cannot decode message %T: %w", ErrBadSchedule, message, err)
 	}
 	return text, nil
 }

@@ -333,14 +333,14 @@ func TestTryDoesNotSwallow(t *testing.T) {
 		"panic": {func(*Context) error { panic("boom") }, "panicked: boom"},
 		"calls of Try": {func(ctx *Context) error {
 			return repeat(ctx, accessLimit, func() error { return errGiveUp })
-		}, "accesses the state"},
+		}, "state accesses"},
 		"rolled-back writes": {func(ctx *Context) error {
 			return repeat(ctx, 3, func() error { return ctx.Set([]byte("k"), make([]byte, merkle.MaxValueBytes)) })
-		}, "accesses the state"},
+		}, "state accesses"},
 		"rolled-back work of a module": {func(ctx *Context) error {
 			Host{ctx: ctx}.Charge(accessLimit)
 			return errGiveUp
-		}, "accesses the state"},
+		}, "state accesses"},
 		"rolled-back events": {func(ctx *Context) error {
 			fields := map[string]string{"text": strings.Repeat("x", maxEventBytes/2)}
 			return repeat(ctx, 2, func() error { return ctx.Emit("large", fields) })
@@ -348,7 +348,7 @@ func TestTryDoesNotSwallow(t *testing.T) {
 		"rolled-back transfers": {func(ctx *Context) error {
 			pay := func() error { return ctx.Transfer(ws[0].pub, ws[1].pub, NativeAsset, NewAmount(1)) }
 			return repeat(ctx, accessLimit/3, func() error { return errors.Join(pay(), pay()) })
-		}, "moves assets too often"},
+		}, "so many asset transfers"},
 		"changed map": {func(ctx *Context) error {
 			_ = NewMap[int, int]("m").Set(ctx, 1, 1)
 			_, _, _ = NewMap[string, int]("m").Get(ctx, "one")

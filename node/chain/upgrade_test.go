@@ -104,12 +104,17 @@ func TestUpgrade(t *testing.T) {
 		m    UpgradeMessage
 		want string
 	}{
-		{ws[0], propose, "not signed by the processor's key"},
+		{ws[0], propose, "the upgrade message is not signed by the processor key"},
 		{processor, UpgradeMessage{Type: ProposeUpgrade, Version: "a"}, "the chain is already running version a"},
-		{processor, UpgradeMessage{Type: CancelUpgrade}, "no upgrade is proposed"},
+		{
+			processor,
+			UpgradeMessage{Type: CancelUpgrade},
+			"no upgrade is proposed, and the chain is already running version a: " +
+				`to undo a completed upgrade, see "Rolling back" in UPGRADES.md`,
+		},
 		{listener[0], UpgradeMessage{Type: ConfirmUpgrade, Version: "b", ProposedAt: 1}, "no upgrade is proposed"},
 		{processor, initiate, "no upgrade is proposed"},
-		{processor, activate, "this is not the first block of version b"},
+		{processor, activate, "version b can be activated only in its first block"},
 	} {
 		if got := refusal(t, e, s, c.by, c.m); got != c.want {
 			t.Errorf("%+v: %q, want %q", c.m, got, c.want)
@@ -141,12 +146,12 @@ func TestUpgrade(t *testing.T) {
 		{
 			ws[0],
 			UpgradeMessage{Type: ConfirmUpgrade, Version: "b", ProposedAt: 4},
-			"not a listener or approver: only their keys can confirm",
+			"key " + ws[0].pub.String() + " cannot confirm an upgrade, because it is not a listener or approver key",
 		},
 		{
 			listener[0],
 			UpgradeMessage{Type: ConfirmUpgrade, Version: "wrong", ProposedAt: 3},
-			"the current proposal is version b (block 4): review it and confirm that instead",
+			"the confirmation does not match the current proposal, which is version b (block 4): review that proposal before confirming again",
 		},
 	} {
 		if got := refusal(t, e, s, c.by, c.m); got != c.want {
@@ -188,7 +193,7 @@ func TestUpgrade(t *testing.T) {
 		UpgradeMessage{
 			Type:    ProposeUpgrade,
 			Version: "a",
-		}); got != "a was used for blocks 1 to 6: give the code a new version" {
+		}); got != "version a was already used for blocks 1 to 6: choose a new code version" {
 		t.Error(got)
 	}
 	if v := first.Versions(); fmt.Sprint(v) != "[{a 1 6} {b 7 0}]" {
@@ -329,7 +334,7 @@ func TestMigrationFails(t *testing.T) {
 	for want, migrate := range map[string]func(*Context, string) error{
 		"as asked":                 func(*Context, string) error { return errors.New("as asked") },
 		"the application panicked": func(*Context, string) error { panic("x") },
-		"ended its goroutine": func(*Context, string) error {
+		"called runtime.Goexit": func(*Context, string) error {
 			runtime.Goexit()
 			return nil
 		},

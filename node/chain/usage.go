@@ -61,7 +61,7 @@ func (ex *execution) usage(call string, accesses int, changes map[string][]byte)
 		answer = max(answer, len(a.Data))
 	}
 	return []Usage{
-		{call, "accesses to the state", accesses, o.accessLimit},
+		{call, "state accesses", accesses, o.accessLimit},
 		{call, "bytes of the application's events", o.appEventBytes, maxEventBytes},
 		{call, "bytes of all events", o.eventBytes - o.eventBytesBefore, maxAllEventBytes},
 		{call, "bytes of a key", key, merkle.MaxKeyBytes},
@@ -78,7 +78,7 @@ func (e *Executor) MeasureQuery(ctx context.Context, s *State, path string, args
 	answer, accesses, err := e.query(ctx, s, path, args)
 	call := "the query " + path
 	return answer, []Usage{
-		{call, "accesses to the state", accesses, maxQueryReads},
+		{call, "state accesses", accesses, maxQueryReads},
 		{call, "bytes of a response", len(answer), maxAnswerBytes},
 	}, err
 }

@@ -70,7 +70,7 @@ func Cosign(tx *block.Tx, key PrivateKey) (*block.Tx, error) {
 		return tx, nil
 	}
 	if len(tx.Signatures) == block.MaxTxSignatures {
-		return nil, fmt.Errorf("more than %d signatures: %w", block.MaxTxSignatures, ErrBadMessage)
+		return nil, fmt.Errorf("a transaction can have at most %d signatures: %w", block.MaxTxSignatures, ErrBadMessage)
 	}
 	own := block.KeySignature{PublicKey: block.Key(signer.public)}
 	if own.Signature, err = signer.sign(tx.Payload); err != nil {

@@ -109,13 +109,14 @@ type Client struct {
 // New returns a client for the nodes at urls, such as "http://10.0.0.1:7002". It does not connect yet.
 func New(urls []string, opts Options) (*Client, error) {
 	if len(urls) == 0 {
-		return nil, errors.New("client: no API address")
+		return nil, errors.New("client: at least one API address is required")
 	}
 	c := &Client{opts: opts, gatherers: map[string]*gatherer{}}
 	c.signers.list = opts.Signers
 	for _, text := range urls {
 		if strings.ContainsAny(text, "@?#") { // error messages include the URL, so it must not contain secrets
-			return nil, errors.New("client: an API address must not contain a user or a query: use a token")
+			return nil, errors.New("client: an API address must not contain credentials or a query string: " +
+				"use a token to authenticate")
 		}
 		u, err := url.Parse(strings.TrimSpace(text))
 		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
@@ -201,7 +202,7 @@ const (
 )
 
 // errNotSent is returned when the request never reached the node, for example because no connection was established.
-var errNotSent = errors.New("not sent")
+var errNotSent = errors.New("the request was not sent")
 
 // classify maps an error to an outcome. A response about the request itself is final. A failure of the node, or of a
 // proxy or the network in between, is not, so the request is retried on another node.

@@ -167,7 +167,7 @@ func (r *eventReader) follow(ctx context.Context) {
 				refusedAt[node] = time.Now()
 			}
 			if givesUp(err, time.Since(refusedAt[node]), len(refusedAt), len(urls)) {
-				r.yield(Event{}, fmt.Errorf("events of %s: %w", urls[node], err))
+				r.yield(Event{}, fmt.Errorf("event stream from %s: %w", urls[node], err))
 				return
 			}
 		}

@@ -30,10 +30,11 @@ func LoadKey(path string) (PrivateKey, error) {
 	}
 	// On Windows, the mode does not show who can access a file.
 	if mode := info.Mode().Perm(); mode&0o077 != 0 && mode != 0o440 && runtime.GOOS != "windows" {
-		return nil, fmt.Errorf("key file %s has mode %04o, so other users can access it: use chmod 600", path, mode)
+		return nil, fmt.Errorf("key file %s is accessible to other users (mode %04o): run chmod 600 on the file",
+			path, mode)
 	}
 	if keyfile.Encrypted(data) {
-		return nil, fmt.Errorf("key file %s is encrypted: decrypt it with the command `key decrypt`", path)
+		return nil, fmt.Errorf("key file %s is encrypted: run `key decrypt` first", path)
 	}
 	decoded, err := keyfile.Decode(data, "")
 	if err != nil {

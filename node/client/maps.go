@@ -60,7 +60,7 @@ func (c *Client) MapPage(ctx context.Context, name, cursor string, limit int) (p
 	return page, err
 }
 
-var errNoMapName = fmt.Errorf("%w: the name is empty", chain.ErrNoMap)
+var errNoMapName = fmt.Errorf("%w: the map name is empty", chain.ErrNoMap)
 
 // MapEntry returns one entry of a map with a linearizable read. It requests no proof, so the caller must trust the
 // node. key is a value of the map's key type, struct{}{} for a chain.Value or a chain.Counter, or a json.RawMessage
@@ -120,7 +120,7 @@ func CheckMapEntry(e MapEntry) (MapEntry, error) {
 	}
 	p := e.Proof
 	if p == nil {
-		return bad("no proof")
+		return bad("the response contains no proof")
 	}
 	proof := chain.MapProof{
 		App: p.App, Schema: rawNodes(p.Schema.Nodes), Entry: rawNodes(p.Entry), Migration: rawNodes(p.Migration),
@@ -133,7 +133,7 @@ func CheckMapEntry(e MapEntry) (MapEntry, error) {
 	case e.Height != p.Schema.Header.Height:
 		return bad("the proof is for another height")
 	case e.Present != (proven.Value != nil) || !equalJSON(e.Value, proven.Value):
-		return bad("the proven and stated values differ")
+		return bad("the returned value does not match the proven value")
 	}
 	if e.Value = proven.Value; proven.Key != nil {
 		e.Key = proven.Key

@@ -83,7 +83,7 @@ func CheckAccount(a *Account) error {
 	case err != nil:
 		return bad("invalid public key")
 	case a.Proof == nil:
-		return bad("no proof")
+		return bad("the response contains no proof")
 	case string(a.Proof.Key) != string(chain.AccountKey(key)):
 		return bad("the proof is for another key")
 	case a.Proof.Header.Height != a.Height:
@@ -142,7 +142,7 @@ func (c *Client) ProvenEvents(ctx context.Context, height block.Height) (*BlockE
 	case first.Height != height:
 		return nil, bad("the node returned no events for this block")
 	case last.Height != newest || last.Hash() != want:
-		return nil, bad("they do not match the hash in the state")
+		return nil, bad("the events do not match the hash in the state")
 	}
 	return first, nil
 }

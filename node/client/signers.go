@@ -17,7 +17,7 @@ import (
 
 var (
 	// ErrNoSigners is returned when a client without Options.Signers is asked to verify something.
-	ErrNoSigners = errors.New("verification requires Options.Signers; take them from the genesis file")
+	ErrNoSigners = errors.New("verification requires Options.Signers: set the option from the genesis file")
 	// ErrReplacedKey is returned for a proof whose block predates the latest rotation of the processor key. Either the
 	// node is lagging, or someone else holds the old key.
 	ErrReplacedKey = errors.New("the proof is signed by a processor key that has since been replaced")
@@ -63,7 +63,8 @@ func (c *Client) Signers(ctx context.Context) (block.Signers, error) {
 	if c.opts.Chain.Genesis.IsZero() && errors.Is(failure, ErrOtherChain) {
 		// The genesis hash came from a node. If an attacker made it up, the grants from the honest nodes would appear
 		// invalid, and we would miss the rotation.
-		return block.Signers{}, fmt.Errorf("the nodes report different genesis blocks; set Options.Chain: %w", failure)
+		return block.Signers{}, fmt.Errorf("the nodes report different genesis blocks (%w): "+
+			"set Options.Chain to select the chain", failure)
 	}
 	// Merge the list with the highest serial first, because a later root-key grant resolves conflicts between the other
 	// lists.
@@ -102,7 +103,7 @@ func (c *Client) askForKeys(ctx context.Context, genesis block.Hash) (lists []bl
 	requests.Wait()
 	for i := range answers {
 		if errs[i] == nil && answers[i].Genesis != genesis {
-			errs[i] = fmt.Errorf("%s: %w: genesis %s", c.urls[i], ErrOtherChain, answers[i].Genesis)
+			errs[i] = fmt.Errorf("%s: %w (genesis hash %s)", c.urls[i], ErrOtherChain, answers[i].Genesis)
 		}
 		if errs[i] == nil {
 			lists = append(lists, block.Signers{Rotations: answers[i].Rotations()})
@@ -156,7 +157,7 @@ func (c *Client) verify(ctx context.Context, p *StateProof) error {
 		return err
 	}
 	if from := signers.Newest().From; p.Header.Height < from {
-		return fmt.Errorf("block %d: %w, at block %d", p.Header.Height, ErrReplacedKey, from)
+		return fmt.Errorf("block %d: %w (the key was rotated at block %d)", p.Header.Height, ErrReplacedKey, from)
 	}
 	return nil
 }

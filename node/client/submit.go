@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -227,7 +226,8 @@ func (c *Client) post(ctx context.Context, url string, requests []txRequest) []O
 	}
 	for i, got := range out {
 		if got.Err == nil && got.Receipt.Hash != requests[i].hash {
-			out[i] = Outcome{Err: fmt.Errorf("the response is for transaction %s", got.Receipt.Hash)}
+			out[i] = Outcome{Err: fmt.Errorf("the node returned the receipt of a different transaction, %s",
+				got.Receipt.Hash)}
 		}
 	}
 	return out
@@ -240,7 +240,8 @@ func (c *Client) postHalves(ctx context.Context, url string, requests []txReques
 	out := c.post(ctx, url, requests[:half])
 	for _, got := range out {
 		if classify(got.Err) != final {
-			notSent := Outcome{Err: fmt.Errorf("%w after an earlier transaction: %w", errNotSent, got.Err)}
+			notSent := Outcome{Err: fmt.Errorf("%w, because an earlier transaction in the batch failed: %w",
+				errNotSent, got.Err)}
 			return append(out, slices.Repeat([]Outcome{notSent}, len(requests)-half)...)
 		}
 	}
@@ -263,7 +264,7 @@ func (c *Client) postList(ctx context.Context, url string, requests []txRequest,
 		return err
 	}
 	if len(answers) != len(requests) {
-		return errors.New("the number of results does not match the batch")
+		return fmt.Errorf("the node returned %d results for a batch of %d transactions", len(answers), len(requests))
 	}
 	for i, a := range answers {
 		if a.Error != nil {

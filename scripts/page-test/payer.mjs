@@ -13,7 +13,7 @@ async function swap(id, previous, next, state) {
   const changed = await db.run(`
     UPDATE orders SET state = '${state}', tx = ${quote(JSON.stringify(next))}, tx_hash = '${transactionHash(next)}'
     WHERE id = ${id} AND state = 'open' AND tx_hash = '${previous ? transactionHash(previous) : ''}'`);
-  if (changed !== 1) throw new Error('another copy has taken over');
+  if (changed !== 1) throw new Error('another payer process has taken over');
 }
 
 // pay sends or resumes an order's payment, and records the outcome. After an error, read the order again.

@@ -36,7 +36,7 @@ type order struct {
 	receiver, amount, tx string
 }
 
-var errTakenOver = errors.New("another copy has taken over")
+var errTakenOver = errors.New("another payer process has taken over")
 
 // swap is a compare-and-swap. It stores next, state and height in the order only if the order is still open and its
 // stored transaction is still previous (nil for none). Otherwise it returns errTakenOver.

@@ -69,7 +69,7 @@ func TestBuyIsAllOrNothing(t *testing.T) {
 		"5 of 15 gold are not offered":  {Asset: "gold", Count: 15, Limit: 20},
 		"1 of 1 gold are not offered":   {Asset: "gold", Count: 1, Limit: 19},
 		"1 of 1 silver are not offered": {Asset: "silver", Count: 1, Limit: 99},
-		"count is 0":                    {Asset: "gold", Limit: 20},
+		"count must be at least 1":      {Asset: "gold", Limit: 20},
 	} {
 		if reason := c.Refused("bob", m); !strings.Contains(reason, want) {
 			t.Errorf("%+v: %s", m, reason)

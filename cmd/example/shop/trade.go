@@ -23,7 +23,7 @@ type Lot struct {
 	Offer
 }
 
-var errNothing = errors.New("count is 0")
+var errNothing = errors.New("count must be at least 1")
 
 // escrow returns the account that holds assets while they are on offer. Nobody can sign for this account.
 func escrow() chain.PublicKey { return chain.ModuleAccount("shop", "escrow") }
@@ -81,7 +81,8 @@ func buy(ctx *chain.Context, m Buy) error {
 		return left > 0, take(ctx, id, lot, taken)
 	})
 	if err == nil && left > 0 {
-		return fmt.Errorf("%d of %d %s are not offered at a price of %d or less", left, m.Count, m.Asset, m.Limit)
+		return fmt.Errorf("cannot fill the order: %d of %d %s are not offered at a price of %d or less",
+			left, m.Count, m.Asset, m.Limit)
 	}
 	return err
 }

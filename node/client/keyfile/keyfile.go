@@ -54,7 +54,7 @@ type fileJSON struct {
 // of the private key.
 func Decode(data []byte, typ string) (File, error) {
 	if len(data) > MaxBytes {
-		return File{}, fmt.Errorf("file is too large: at most %d bytes", MaxBytes)
+		return File{}, fmt.Errorf("file is too large: the limit is %d bytes", MaxBytes)
 	}
 	var stored fileJSON
 	if err := strictjson.Decode(data, &stored); err != nil {

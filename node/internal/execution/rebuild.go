@@ -16,14 +16,14 @@ import (
 
 // ErrStateDamaged is returned when the stored state is no longer readable (PROTOCOL R25). The next Restore or
 // NewFollower rebuilds it from an older checkpoint or from genesis.
-var ErrStateDamaged = errors.New("stored state is corrupt: restart the node to rebuild it")
+var ErrStateDamaged = errors.New("stored state is corrupt: restart the node to rebuild the state")
 
 // replayAdvice tells the operator how to avoid waiting for a replay, and whether the replay can repair the node at all.
 func replayAdvice(store *blockstore.Store) string {
 	if blockstore.IsDamage(store.Check()) {
 		return blockstore.CorruptTableHint
 	}
-	return "if the other nodes are healthy, it is faster to stop this node and run `reinit`"
+	return "if the other nodes are healthy, you can skip the replay by running `reinit` on the stopped node"
 }
 
 // rollBackState reverts the store to its latest intact checkpoint, or to genesis if there is none. The corrupt state
@@ -39,7 +39,7 @@ func rollBackState(cfg *Config, cause error) error {
 		cfg.Logger.Error().Err(err).Msg(blockstore.CorruptTableHint)
 	}
 	if err := checkRebuild(cfg, intact); err != nil {
-		return fmt.Errorf("the stored state is corrupt, and was kept because it cannot be rebuilt: %w", err)
+		return fmt.Errorf("the stored state is corrupt and cannot be rebuilt, so it was left unchanged: %w", err)
 	}
 	if intact == nil {
 		cfg.Logger.Warn().Msg("discarding corrupt state; replaying all blocks from genesis; " + replayAdvice(cfg.Store))
@@ -114,8 +114,8 @@ func checkRebuild(cfg *Config, from *blockstore.Checkpoint) error {
 	}
 	_, st, err := ex.Genesis(nil)
 	if err == nil && st.Adopted() {
-		err = fmt.Errorf("this binary does not reproduce the genesis state: install a binary that does, or %s",
-			blockstore.ReinitHint)
+		err = errors.New("this binary does not reproduce the genesis state: " +
+			"see \"Error messages\" in TROUBLESHOOTING.md")
 	}
 	return err
 }
@@ -123,9 +123,8 @@ func checkRebuild(cfg *Config, from *blockstore.Checkpoint) error {
 // lacksVersion returns the error for a binary that no longer contains the application version of block h.
 func lacksVersion(ex *chain.Executor, h block.Height, version string) error {
 	return fmt.Errorf(
-		"%w: block %d requires version %s, but this binary contains only %s: "+
-			"install a binary that also contains %s, or %s",
-		chain.ErrNoCode, h, version, strings.Join(ex.CodeVersions(), ", "), version, blockstore.ReinitHint)
+		"%w: block %d requires version %s, but this binary contains only %s: install a binary that also contains %s",
+		chain.ErrNoCode, h, version, strings.Join(ex.CodeVersions(), ", "), version)
 }
 
 const (

@@ -35,7 +35,7 @@ const (
 func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Height) (api.Rehearsal, error) {
 	if !e.cfg.Executor.HasCode(version) {
 		return api.Rehearsal{}, fmt.Errorf(
-			"this node's binary contains %s, but not %s: install the new binary and restart the node",
+			"this node's binary contains version %s, but not %s: restart the node with the new binary",
 			strings.Join(e.cfg.Executor.CodeVersions(), ", "), version)
 	}
 	select {
@@ -162,8 +162,8 @@ func (e *Engine) warnOfRejections(
 			continue
 		}
 		out.Warnings = append(out.Warnings, fmt.Sprintf("during its migration, version %s would reject %s for about "+
-			"%v (%d blocks), and longer under load: migrate the map in one version, and iterate over it only in the "+
-			"next", out.Version, affected, time.Duration(m.Millis)*time.Millisecond, m.Blocks))
+			"%v (%d blocks), and longer under load: postpone iterating over the map until the next version",
+			out.Version, affected, time.Duration(m.Millis)*time.Millisecond, m.Blocks))
 	}
 	return nil
 }

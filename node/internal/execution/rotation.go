@@ -44,7 +44,7 @@ func (e *Engine) buildRotation(t target, parent *chain.State, nowMs int64) (done
 		return true, e.ownBlockError(t, parent, chain.RotateProcessor, err)
 	}
 	if b == nil {
-		return true, fmt.Errorf("build %s on %v: %w", chain.RotateProcessor, t.tip, results[0].Err)
+		return true, fmt.Errorf("build the %s block on parent %v: %w", chain.RotateProcessor, t.tip, results[0].Err)
 	}
 	e.cfg.Logger.Info().Stringer("key", g.PublicKey).Uint64("height", uint64(b.Header.Height)).
 		Msg("rotating processor key")

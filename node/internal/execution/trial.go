@@ -54,8 +54,7 @@ func (e *Engine) runTrial(
 	id := trialHash(version)
 	if e.poison.find(id) != "" {
 		return peerapi.Trial{}, errors.New(
-			"the node crashed in an earlier trial migration: install a fixed binary, or restart the service " +
-				"to try again")
+			"the node crashed in an earlier trial migration: restart the service with a fixed binary")
 	}
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
@@ -210,6 +209,6 @@ func (e *Engine) UpgradeProblems() []api.Problem {
 	return []api.Problem{
 		health.NewProblem(api.ReasonMigration, "version %s cannot start: %.512v", st.ChainVersion(), f.err),
 		// report the stall even if no client is waiting
-		health.NewProblem(api.ReasonCommitStalled, "it is the leader but cannot complete the upgrade"),
+		health.NewProblem(api.ReasonCommitStalled, "the leader cannot complete the upgrade"),
 	}
 }

@@ -26,8 +26,8 @@ func (e *Engine) Initiate(p *chain.Proposal) {
 }
 
 // ErrNoState is returned by [MissingCode] while a node that cannot reproduce block 0 waits for its first state.
-var ErrNoState = errors.New("this node has not fetched a state yet: if no processor has stored a state, " +
-	"run `block export --state` on a running processor to store one")
+var ErrNoState = errors.New("this node has not fetched a state snapshot yet: if no processor has a snapshot, " +
+	"run `block export --state` on a running processor")
 
 // MissingCode returns an error that explains why this node cannot execute the block that follows st, or nil if it can.
 func MissingCode(ex *chain.Executor, st *chain.State) error {
@@ -38,7 +38,8 @@ func MissingCode(ex *chain.Executor, st *chain.State) error {
 		return ErrNoState
 	}
 	if ex.Observes(st) {
-		return fmt.Errorf("this node observes until the upgrade: the chain runs %s, but this binary contains only %s",
+		return fmt.Errorf("this node is an observer until the upgrade: the chain runs %s, "+
+			"but this binary contains only %s",
 			st.ChainVersion(), strings.Join(ex.CodeVersions(), ", "))
 	}
 	return fmt.Errorf("the chain runs %s, but this binary contains only %s: install the newer binary",
@@ -248,7 +249,7 @@ func (e *Engine) ownBlockError(t target, parent *chain.State, message string, er
 		e.clearTarget(t)
 		return nil
 	}
-	return fmt.Errorf("build %s on %v: %w", message, t.tip, err)
+	return fmt.Errorf("build the %s block on parent %v: %w", message, t.tip, err)
 }
 
 func (e *Engine) proposeOwn(t target, m chain.UpgradeMessage, r built, generation uint64) {

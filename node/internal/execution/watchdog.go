@@ -152,7 +152,7 @@ func (e *Engine) abandon(work *chain.Work, done <-chan built) {
 	e.cfg.Monitor.Note(name, health.NewProblem(api.ReasonHandler, "the application hung while executing %s", name),
 		TroubleLasts)
 	e.cfg.Logger.Error().Stringer("tx", work.Tx).Str("stack", handlerStacks()).
-		Msgf("the application hung while executing %s; skipping it, then restarting this node", name)
+		Msgf("the application hung while executing %s; skipping the message and restarting this node", name)
 	time.AfterFunc(restartAfter, func() {
 		if len(done) == 0 {
 			e.cfg.Supervisor.Restart(work.Tx, name)

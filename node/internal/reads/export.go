@@ -34,7 +34,7 @@ func (r *Reader) ExportState(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	if st.Height() == 0 {
-		return api.NotFound("the chain has no block yet")
+		return api.NotFound("the chain has no blocks yet")
 	}
 	// Prevent this state from being pruned in favor of a later checkpoint, whose signature may not be stored yet.
 	defer r.cfg.Final.HoldStates()()

@@ -45,7 +45,7 @@ func (c *Config) Validate() error {
 	p.NotEmpty("api.listen", c.Listen, "an address")
 	c.API.Check(&p)
 	if c.Auth != "" && c.ValidTokens == nil { // without loaded tokens, the API would be unprotected
-		p.Add("api.auth", c.Auth, "a file that was loaded: set API.ValidTokens")
+		p.Add("api.auth", c.Auth, "a loaded token file (API.ValidTokens is nil)")
 	}
 	c.Limits.Check(&p)
 	return errors.Join(p...)
@@ -101,8 +101,8 @@ func checkHost(r *http.Request, also []string) *api.Error {
 	}
 	return &api.Error{
 		Status: http.StatusMisdirectedRequest, Code: api.CodeWrongHost,
-		Message: "the request is for host " + quote(r.Host) +
-			", which is not allowed on a loopback address; use localhost, or add the name to api.hosts",
+		Message: "host " + quote(r.Host) +
+			" is not allowed on a loopback listener: add the host name to api.hosts",
 	}
 }
 

@@ -165,7 +165,7 @@ func decodeJSON(body []byte, v any) error {
 func parseHeight(name, text string) (block.Height, error) {
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, api.Malformed(name + ": " + quote(text) + " is not a height")
+		return 0, api.Malformed(name + ": " + quote(text) + " is not a valid block height")
 	}
 	return block.Height(n), nil
 }

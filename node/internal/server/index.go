@@ -114,7 +114,7 @@ func (s *Server) getOldBalances(w http.ResponseWriter, r *http.Request, account 
 	case args.Has("proof"):
 		return api.Malformed("proof: cannot be combined with height or time; only the latest state can be proven")
 	case args.Has("height") && args.Has("time"):
-		return api.Malformed("specify either height or time, not both")
+		return api.Malformed("the height and time parameters cannot be combined")
 	case args.Has("height"):
 		at.Height, err = heightParam(args, "height")
 	default:
@@ -209,7 +209,7 @@ func parseTime(text string) (*int64, error) {
 // clockTolerance is how far a client's clock may be ahead of ours before ?time is rejected as being in the future.
 const clockTolerance = 5 * time.Second
 
-const noIndex = "this node has no index: send the request to an indexer, or add one to api.indexers"
+const noIndex = "this node has no index, and api.indexers is empty: send the request to an indexer"
 
 // serveIndexed responds with the result of read if this node has an index. Otherwise it forwards the request to one of
 // the configured indexers.

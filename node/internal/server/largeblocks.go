@@ -30,7 +30,7 @@ const (
 )
 
 // errLarge tells openBlock that a block is too large to encode directly and must go through the cache.
-var errLarge = errors.New("the block is large")
+var errLarge = errors.New("the block is too large to buffer")
 
 // largeBlocks is an LRU cache of the JSON of large blocks. It is safe for concurrent use.
 type largeBlocks struct {

@@ -33,12 +33,13 @@ func (s *Server) getMap(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	switch {
 	case query.Has("key") && (query.Has("cursor") || query.Has("limit")):
-		return api.Malformed("key selects one entry, so it cannot be combined with cursor or limit")
+		return api.Malformed("the key parameter cannot be combined with cursor or limit")
 	case query.Has("key"):
 		entry, err := s.backend.MapEntry(ctx, name, query.Get("key"), proof, at)
 		return s.router.reply(w, entry, err)
 	case proof:
-		return api.Malformed("proof requires a key, because only a single entry can be proved")
+		return api.Malformed("the proof parameter requires the key parameter, " +
+			"because only a single entry can be proved")
 	}
 	page, err := s.backend.MapPage(ctx, name, query.Get("cursor"), limit, at)
 	return s.router.reply(w, page, err)

@@ -86,7 +86,7 @@ func (r *route) describeQuery() string {
 func parseQuery(r *http.Request) (url.Values, error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, api.Malformed("the query is malformed: " + quote(r.URL.RawQuery))
+		return nil, api.Malformed("the query string is malformed: " + quote(r.URL.RawQuery))
 	}
 	return query, nil
 }

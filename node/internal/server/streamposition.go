@@ -20,7 +20,7 @@ func (s *Server) startPosition(
 ) (p api.StreamPosition, err error) {
 	ctx := r.Context()
 	if query.Has("after") && query.Has("from") {
-		return p, api.Malformed("specify either after or from, not both")
+		return p, api.Malformed("the after and from parameters cannot be combined")
 	}
 	// The header takes precedence, because a browser's EventSource reconnects with the original URL.
 	if text := cmp.Or(r.Header.Get("Last-Event-ID"), query.Get("after")); text != "" {
@@ -49,7 +49,7 @@ func (s *Server) startPosition(
 		return p, err
 	}
 	if from == 0 {
-		return p, api.Malformed("from: block events start at 1")
+		return p, api.Malformed("from: must be at least 1, because block 0 has no events")
 	}
 	if p, err = s.positionAt(ctx, from-1); err != nil || !filtered {
 		return p, err

@@ -83,13 +83,14 @@ func (g *guard) check(r *http.Request, n need) (name string, refusal *api.Error)
 	}
 	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if secret = strings.TrimLeft(secret, " "); secret == "" || !strings.EqualFold(scheme, "Bearer") {
-		return "", badToken("this node requires a token: send the header Authorization: Bearer TOKEN, or use --token")
+		return "", badToken("this node requires a token: send the header Authorization: " +
+			"Bearer TOKEN (--token on the command line)")
 	}
 	// The map lookup need not be constant-time: its timing reveals at most part of a token's hash, which is not
 	// secret.
 	token, valid := tokens[settings.HashToken(secret)]
 	if !valid {
-		return "", badToken("unknown token: add it to this node's api.auth file and reload the node")
+		return "", badToken("unknown token: the token is not in the api.auth file that this node last loaded")
 	}
 	for _, scopes := range n {
 		if token.Scope&scopes == 0 {

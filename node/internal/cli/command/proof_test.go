@@ -124,7 +124,7 @@ func TestProofVerify(t *testing.T) {
 		},
 		"there after all": {
 			[]string{edit(absent, `"present":false`, `"present":true`), "--genesis", genesis},
-			"for another entry",
+			"for a different key, value or height",
 		},
 		"header": {
 			[]string{edit(account, `"term":0`, `"term":1`), "--genesis", genesis},

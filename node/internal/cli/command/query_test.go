@@ -58,7 +58,7 @@ func TestQueryCommand(t *testing.T) {
 		"notes x":       `no entry with the key "x"`,
 		"notes a b":     "JSON array",
 		"notes [1,2]":   "key type (string)",
-		"notes --proof": "requires a key",
+		"notes --proof": "requires the key parameter",
 		"note":          `no map or query "note" (available: notes, ids, echo`,
 		"note x":        `no map or query "note"`,
 		"echo":          `"text" is missing`,

@@ -134,7 +134,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 	for want, args := range map[string][]string{
 		"blocks 1 to 1":             {"export", "--out", still + "2"},
 		"1 signed":                  {"verify"},
-		"no code":                   {"verify", "--execute"},
+		"this binary lacks":         {"verify", "--execute"},
 		"starts with a later state": fill,
 	} {
 		_, stdout, stderr := later.run(t, append([]string{"block", args[0], "--config", conf}, args[1:]...)...)

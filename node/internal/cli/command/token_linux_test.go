@@ -71,7 +71,7 @@ func TestTokens(t *testing.T) {
 	clitest.MustHave(t, good(t, "config", "check", "--config", conf), "api.auth file has changed")
 	clitest.MustHave(t, good(t, "reload", "--config", conf), "changed: api.auth")
 	t.Setenv("BATON_TOKEN", shop)
-	clitest.MustHave(t, refused(t, pay(at(host))...), "unknown token: add it to this node's api.auth")
+	clitest.MustHave(t, refused(t, pay(at(host))...), "unknown token: the token is not in the api.auth")
 
 	_, replicaLog := replica.wait(t)
 	_, log := processor.wait(t)

@@ -81,7 +81,7 @@ func TestVerifyWithAnOlderProgram(t *testing.T) {
 		t.Errorf("the newer program: %s%s", stdout, stderr)
 	}
 	code, _, stderr := u.older.run(t, "block", "verify", "--execute", "--config", u.conf)
-	if code != 1 || !strings.Contains(stderr, `no code for the chain version: "shop-2"`) ||
+	if code != 1 || !strings.Contains(stderr, `this binary lacks the required application version: "shop-2"`) ||
 		strings.Contains(stderr, "corrupt") {
 		t.Errorf("the older program: status %d, %s", code, stderr)
 	}
@@ -187,7 +187,7 @@ func TestUpgradeMistakes(t *testing.T) {
 		!strings.Contains(stdout, "0 transactions would be rejected") {
 		t.Errorf("rehearse: status %d, %s%s", code, stdout, stderr)
 	}
-	mistake("version \"shop 2\" is not 1 to 64 characters", propose("shop 2"))
+	mistake("version \"shop 2\" is not a valid name (1 to 64 characters", propose("shop 2"))
 	mistake("the chain is already running version shop-1", propose("shop-1"))
 	mistake("no node can run shop-3: install a binary with a working implementation of that version first; node1: the binary contains only shop-2, shop-1",
 		propose("shop-3"))
@@ -201,14 +201,14 @@ func TestUpgradeMistakes(t *testing.T) {
 	}
 	mistake("the pending upgrade is to shop-2 (proposed in block 1), not shop-3: nothing was confirmed",
 		confirm(listener, "shop-3"))
-	mistake("the current proposal is version shop-2 (block 1): review it and confirm that instead",
+	mistake("the confirmation does not match the current proposal, which is version shop-2 (block 1): review that proposal before confirming again",
 		confirm(listener, "shop-2", "--proposed-at", "7"))
 	mistake("not a listener or approver", confirm(stranger, "shop-2"))
 	if code, _, stderr := u.newer.run(t, confirm(listener, "shop-2")...); code != 0 {
 		t.Fatal(stderr)
 	}
 	u.await(t, "version shop-2 since block 4\nno upgrade is pending", "upgrade", "status")
-	mistake("shop-1 was used for blocks 1 to 3: give the code a new version", propose("shop-1"))
+	mistake("version shop-1 was already used for blocks 1 to 3: choose a new code version", propose("shop-1"))
 	mistake("the chain already runs shop-2: there is nothing to confirm", confirm(listener, "shop-2"))
 	stop()
 

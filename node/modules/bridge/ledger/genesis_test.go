@@ -34,7 +34,7 @@ func TestGenesisWithBridges(t *testing.T) {
 		t.Errorf("sets %+v, the genesis file has %+v", sets, want)
 	}
 	for want, change := range map[string]func(g *chain.Genesis, b *Config){
-		"processor.bridge: is only for a chain with bridges": func(g *chain.Genesis,
+		"processor.bridge is set, but the chain has no bridges": func(g *chain.Genesis,
 			_ *Config,
 		) {
 			g.Modules = nil

@@ -119,7 +119,7 @@ func TestBridgeRejections(t *testing.T) {
 		{user, withdraw(to, "ETH", 9), "amount 9 is below min_withdraw (10)"},
 		{user, withdraw(ethsig.Address{}, "ETH", 10), "cannot withdraw to the zero address or the contract"},
 		{user, withdraw(testContract, "ETH", 10), "cannot withdraw to the zero address or the contract"},
-		{user, withdraw(to, "ETH", 51), "insufficient funds: the account holds 50 ETH, 51 are needed"},
+		{user, withdraw(to, "ETH", 51), "insufficient funds: the account holds 50 ETH, but needs 51"},
 		{user, AttestMessage{"eth", []Event{deposit(2, user.pub, ethsig.Address{}, 1)}}, "sender is not a listener of this bridge"},
 		{
 			approvers[0],
