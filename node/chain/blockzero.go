@@ -29,6 +29,8 @@ func (r BlockZeroRecord) String() string {
 
 // RecordBlockZero runs the App's Genesis function and stores the result in g.BlockZero. Call it after the last change
 // to g, before the chain starts. It returns the errors of [New] and [Executor.Genesis].
+//
+// RecordBlockZero is meant for baton's own commands, such as init, and may change in any release.
 func (g *Genesis) RecordBlockZero(apps ...App) error {
 	e, err := New(g, apps...)
 	if err != nil {

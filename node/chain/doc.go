@@ -1,5 +1,5 @@
-// Package chain is the API for writing baton applications. It also contains the executor, which parses transactions,
-// builds blocks, and executes the blocks that other nodes have built.
+// Package chain is the API for writing baton applications. Start with [App], [Handlers], [Context] and [Map]. You
+// can ignore the types that are listed under "Types for the node" below.
 //
 // An application is a deterministic state machine. Clients sign transactions that contain messages, and every node
 // executes those messages in the same order. You implement [App], usually by registering one handler function per
@@ -52,15 +52,31 @@
 // # Determinism
 //
 // Every node must compute the same result from the same block, so an [App] must be deterministic. See
-// "Determinism" in node/docs/STATE.md for common mistakes. The [Executor], through which a node calls the App, is
-// deterministic too: it reads no clock, holds no chain state, and performs no I/O except reading nodes of the state
-// tree.
+// "Determinism" in node/docs/STATE.md for common mistakes.
+//
+// # Types for the node
+//
+// The package also contains the executor, through which a node calls the App. The following types, and the functions
+// that take or return them, are exported only for the node, its modules and its tools:
+//
+//   - Execution: [Executor], [State], [GenesisStore], [Tx], [Parsed], [TxError], [ErrorKind] and [AccountNonce].
+//   - Block building: [BuildSpec], [TxResult], [TxOutcome], [Meter], [Growth], [Watch], [Work] and [Scheduled].
+//   - Serving the API: [Account], [DryRun], [BalanceChange], [Description], [MapEntry], [MapProof], [MapType],
+//     [MapKeyField] and [Postponed].
+//   - Upgrades: [UpgradeMessage], [Proposal], [VersionRange], [MigrationProgress], [MigrationTrial], [Rehearsal],
+//     [RejectedTx], [Difference] and [MapOrder].
+//   - Diagnostics: [Recording], [NondeterminismError], [QueryPanicError] and [Usage].
+//   - Modules and built-in messages: [Module], [ModuleMessage], [ModuleMessageType], [Host], [CoreParams],
+//     [KeyMessage] and [Answer].
+//
+// Like an App, the Executor is deterministic: it reads no clock, holds no chain state, and performs no I/O except
+// reading nodes of the state tree.
 //
 // FORMAT.md specifies transaction payloads, the built-in messages and the encoding of the state. PROTOCOL.md specifies
 // the numbered rules that comments cite, such as "PROTOCOL U5".
 //
 // # Compatibility
 //
-// 0.1.x keeps the names that node/docs/COMPATIBILITY.md lists. All others, such as Executor and State, may change in
-// any release.
+// 0.1.x keeps the names that node/docs/COMPATIBILITY.md lists. All others, including the types for the node and
+// [Genesis.RecordBlockZero], may change in any release.
 package chain

@@ -29,7 +29,7 @@ var free = regexp.MustCompile(`^(` + strings.Join([]string{
 	// Members that only baton itself uses.
 	`node/api\.(Error\.(Body|ListBody|RetrySeconds)|Receipt\.AppendJSON|BlockEvents\.Stored|(Block|Header)\.Raw)`,
 	`node/apptest\.Cluster\.Machine`,
-	`node/chain\.(Amount\.AppendShort|SignerSet\.(Encode|Keys|Problem|Sorted))`,
+	`node/chain\.(Amount\.AppendShort|Genesis\.RecordBlockZero|SignerSet\.(Encode|Keys|Problem|Sorted))`,
 	`blockstore/block\.(\w+\.(Encode|Sign|(Append|Decode)Signatures)|Signers\.(Accept|Append|CheckGrant|Merge))`,
 }, "|") + `)$`)
 
