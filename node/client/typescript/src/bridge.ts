@@ -6,7 +6,8 @@ import type { Client } from './client.js';
 import { check } from './errors.js';
 import { pause } from './http.js';
 import { isSafeKey } from './keys.js';
-import type { SendOptions, Sender } from './sender.js';
+import type { Sender } from './sender.js';
+import type { SendOptions } from './sendqueue.js';
 import type { Application, CallOptions, Int, Untyped } from './types.js';
 import type { WalletSigner } from './wallet.js';
 

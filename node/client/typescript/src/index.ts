@@ -5,7 +5,8 @@ export { ApiError, RejectedError, UnavailableError, UnknownOutcomeError, Verific
 export type { EventOptions } from './events.js';
 export { ChainReplacedError } from './position.js';
 export { generateKey, keyFromFile, storedKey, type KeyFile, type Signer } from './keys.js';
-export type { ResumeOptions, Sender, SenderOptions, SendOptions } from './sender.js';
+export type { Sender, SenderOptions } from './sender.js';
+export type { ResumeOptions, SendOptions } from './sendqueue.js';
 export { signTransaction, transactionHash, type Draft } from './transaction.js';
 export type * from './types.js';
 export { walletSigner, type EthereumProvider, type WalletSigner } from './wallet.js';

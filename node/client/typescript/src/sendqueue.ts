@@ -11,10 +11,19 @@ import { child, pause } from './http.js';
 import { RawJSON, stringify } from './json.js';
 import type { Signer } from './keys.js';
 import { attemptMs, backoffMs } from './nodes.js';
-import type { ResumeOptions, SendOptions } from './sender.js';
 import type { Submitter } from './submitter.js';
 import { type Draft, draftOf, salted, signTransaction } from './transaction.js';
-import type { Receipt, Transaction } from './types.js';
+import type { CallOptions, Hook, Int, Receipt, Transaction } from './types.js';
+
+export interface ResumeOptions extends CallOptions {
+  /** Stores each transaction that this call signs, before it is sent. It must commit before it returns. */
+  hook?: Hook;
+}
+
+export interface SendOptions extends ResumeOptions {
+  /** The last height at which the transaction may be executed. */
+  maxHeight?: Int;
+}
 
 /** Limits the calls in a batch, so that their transactions and a no-op for each fit into one request. */
 const maxCalls = maxBatchLength / 2;
