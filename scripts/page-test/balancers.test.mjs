@@ -96,7 +96,7 @@ const routes = {
 for (const [route, urls] of Object.entries(routes)) {
   test(`every payment ${route} gets a receipt that can be read back at once`, { timeout }, async (t) => {
     const lies = [];
-    const client = new baton.Client({ nodes: await urls(t), onLie: (lie) => lies.push(lie) });
+    const client = new baton.Client({ nodes: await urls(t), onInvalidResponse: (error) => lies.push(error) });
     const sender = client.sender(key);
     const to = (await baton.generateKey()).publicKey;
     for (let i = 0; i < payments; i++) {
@@ -112,7 +112,7 @@ for (const [route, urls] of Object.entries(routes)) {
 // Each new stream may reach the lagging replica with a position that it does not have yet.
 for (const [route, urls] of Object.entries(routes)) {
   test(`a subscriber that restarts after each event ${route} misses nothing`, { timeout }, async (t) => {
-    const client = new baton.Client({ nodes: await urls(t), onLie: assert.ifError });
+    const client = new baton.Client({ nodes: await urls(t), onInvalidResponse: assert.ifError });
     const sender = client.sender(key);
     let previous = await sender.tx.transfer(transfer('ab'.repeat(32)));
     for (const verify of [true, false, true, false]) {

@@ -81,7 +81,7 @@ async function newClient(own, options) {
   own.end = new AbortController();
   own.signal = own.end.signal;
   const lies = (own.lies = []);
-  own.client = new own.baton.Client({ ...options, onLie: (lie) => lies.push(lie) });
+  own.client = new own.baton.Client({ ...options, onInvalidResponse: (error) => lies.push(error) });
   own.key = await own.baton.generateKey();
   own.me = own.client.sender(own.key);
   return own.me.account;
@@ -332,7 +332,7 @@ test('the client learns a new processor key, and refuses the old one', { timeout
   await run(shopProgram, ['key', 'rotate-processor', '--config', cluster.nodes[0].config]);
   const { height } = await fund(bank.account); // its client has known only the first key
   replay.edit('/v1/accounts/', () => old);
-  const client = new baton.Client({ nodes: [replay.url, ...urls().slice(1)], trust, onLie() {} });
+  const client = new baton.Client({ nodes: [replay.url, ...urls().slice(1)], trust, onInvalidResponse() {} });
   assert.equal((await client.account(bank.account)).height, height);
   assert.notEqual((await client.block(height)).signer, trust.processor);
   assert.equal((await client.block(1)).signer, trust.processor);

@@ -32,7 +32,7 @@ function follow(t, nodes, options) {
   const stop = new AbortController();
   t.after(() => stop.abort());
   const stream = { events: [], lies: [] };
-  const client = new Client({ nodes, onLie: (lie) => stream.lies.push(lie) });
+  const client = new Client({ nodes, onInvalidResponse: (error) => stream.lies.push(error) });
   stream.ended = (async () => {
     for await (const event of client.events({ ...options, signal: stop.signal })) stream.events.push(event);
   })().catch((e) => e);

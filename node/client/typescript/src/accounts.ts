@@ -11,8 +11,8 @@ export function addressOf(text: string): string {
   const lower = digits.toLowerCase();
   if (digits !== lower && digits !== digits.toUpperCase()) {
     const sum = hex(keccak_256(utf8(lower)));
-    const right = [...lower].map((digit, i) => (sum[i] >= '8' ? digit.toUpperCase() : digit)).join('');
-    check(digits === right, 'the address has an invalid checksum: check it for typos');
+    const checksummed = [...lower].map((digit, i) => (sum[i] >= '8' ? digit.toUpperCase() : digit)).join('');
+    check(digits === checksummed, 'the address has an invalid checksum: check it for typos');
   }
   return `0x${lower}`;
 }

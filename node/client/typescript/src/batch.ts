@@ -1,7 +1,7 @@
 // Encodes transactions, sends a batch of them to one node, and reads that node's response.
 import { utf8 } from './bytes.js';
 import { check, rejectsCopy, verifying } from './errors.js';
-import { errorOf, maxAnswerChars, textOf } from './http.js';
+import { errorOf, maxResponseChars, readText } from './http.js';
 import { parse, stringify } from './json.js';
 import { type Nodes, failed } from './nodes.js';
 import { transactionHash } from './transaction.js';
@@ -59,7 +59,7 @@ export async function post(
   try {
     const body = single ? batch[0].body : `[${batch.map(({ body }) => body)}]`;
     const response = await nodes.request(`${node}/v1/transactions`, signal, body);
-    const text = await textOf(response, single ? maxAnswerChars : maxBatchResponseChars);
+    const text = await readText(response, single ? maxResponseChars : maxBatchResponseChars);
     responses = await verifying(node, () => {
       const list = single ? [parse(text)] : parse(text);
       check(Array.isArray(list) && list.length === batch.length, 'the response does not match the batch');

@@ -1,4 +1,5 @@
-// Deposits and withdrawals with an Ethereum wallet. The protocol is specified in node/internal/modules/bridge/PROTOCOL.md.
+// Deposits and withdrawals with an Ethereum wallet. The protocol is specified in
+// node/internal/modules/bridge/PROTOCOL.md.
 import { keccak_256 } from '@noble/hashes/sha3.js';
 import { accountOf, addressOf } from './accounts.js';
 import { hex, utf8 } from './bytes.js';
@@ -48,7 +49,7 @@ export interface WithdrawalState {
 }
 
 /** A bridge as reported by a node. */
-interface Reported extends BridgeConfig {
+interface BridgeStatus extends BridgeConfig {
   events: Int;
   history: string;
   at: number;
@@ -107,10 +108,10 @@ export class Bridge<A extends Application = Untyped> {
     const to = accountOf(what.to ?? this.#wallet.address);
     const ownable = to.startsWith('0'.repeat(24)) ? BigInt(`0x${to}`) > 0n : isOwnable(to);
     check(ownable && to !== accountOf(contract), 'nobody can own this account');
-    const { stopped, closed } = await this.#reported(options);
+    const { stopped, closed } = await this.#fetchStatus(options);
     check(!closed, `bridge ${name} is closed to deposits`);
     check(!stopped, `bridge ${name} is stopped`);
-    if (!(await this.#onChain())) await this.#ask('wallet_switchEthereumChain', { chainId: quantity(chain_id) });
+    if (!(await this.#onChain())) await this.#rpc('wallet_switchEthereumChain', { chainId: quantity(chain_id) });
     await this.#checkChain();
     const ether = BigInt(token) === 0n;
     if (!ether) await this.#allow(token, amount, options);
@@ -143,7 +144,7 @@ export class Bridge<A extends Application = Untyped> {
     await this.#checkChain();
     const receipt = await this.#receipt(tx);
     if (!receipt) return { state: 'pending' };
-    const { events, history, at } = await this.#reported(options);
+    const { events, history, at } = await this.#fetchStatus(options);
     const { contract } = this.#config;
     const log = receipt.logs.findLast(
       (l) => l.address.toLowerCase() === contract && l.topics[0] === hashOf(depositEvent),
@@ -151,10 +152,10 @@ export class Bridge<A extends Application = Untyped> {
     if (!log) return { state: 'failed' };
     const head = await this.#number('latest');
     if (BigInt(log.topics[1]) <= events && at <= head) {
-      const question = { to: contract, data: call('historyUpTo(uint64)', events) };
-      const answer = await this.#ask<string>('eth_call', question, quantity(head));
-      check(answer.length === 2 + 3 * 64, 'the provider did not return the contract history');
-      return { state: answer.endsWith(history) ? 'credited' : 'disputed' };
+      const request = { to: contract, data: call('historyUpTo(uint64)', events) };
+      const reply = await this.#rpc<string>('eth_call', request, quantity(head));
+      check(reply.length === 2 + 3 * 64, 'the provider did not return the contract history');
+      return { state: reply.endsWith(history) ? 'credited' : 'disputed' };
     }
     const { finality = 'finalized' } = this.#options;
     const final = typeof finality === 'number' ? head - finality : await this.#number(finality);
@@ -174,7 +175,7 @@ export class Bridge<A extends Application = Untyped> {
     const at = quantity(external_block!);
     const topics = [[hashOf(doneEvent)], null, [`0x${word(id)}`]];
     const filter = { address: this.#config.contract, fromBlock: at, toBlock: at, topics };
-    const [done] = await this.#ask<Log[]>('eth_getLogs', filter);
+    const [done] = await this.#rpc<Log[]>('eth_getLogs', filter);
     // A withdrawal is also returned if the contract has paid someone else under its ID.
     const shown = done !== undefined && (state === 'returned' || done.data.startsWith(`0x${word(1)}`));
     check(shown, `the contract does not confirm that the withdrawal is ${state}`);
@@ -215,9 +216,9 @@ export class Bridge<A extends Application = Untyped> {
     signal?.throwIfAborted();
   }
 
-  async #reported(options?: CallOptions): Promise<Reported> {
+  async #fetchStatus(options?: CallOptions): Promise<BridgeStatus> {
     const { name, contract } = this.#config;
-    const { bridges } = await this.#client.unverified<{ bridges: Reported[] }>('/v1/bridges', options);
+    const { bridges } = await this.#client.unverified<{ bridges: BridgeStatus[] }>('/v1/bridges', options);
     const bridge = bridges.find((b) => b.name === name);
     check(bridge?.contract.toLowerCase() === contract, `the chain has no bridge ${name} with the contract ${contract}`);
     return bridge!;
@@ -225,8 +226,8 @@ export class Bridge<A extends Application = Untyped> {
 
   async #allow(token: string, amount: bigint, options?: CallOptions) {
     const spender = this.#config.contract;
-    const question = { to: token, data: call('allowance(address,address)', this.#wallet.address, spender) };
-    const allowed = async () => BigInt(await this.#ask<string>('eth_call', question, 'latest'));
+    const request = { to: token, data: call('allowance(address,address)', this.#wallet.address, spender) };
+    const allowed = async () => BigInt(await this.#rpc<string>('eth_call', request, 'latest'));
     const before = await allowed();
     if (before >= amount) return;
     // Some tokens require an allowance to be reset to zero before it is changed.
@@ -247,11 +248,11 @@ export class Bridge<A extends Application = Untyped> {
   async #send(to: string, data: string, value: bigint): Promise<string> {
     await this.#checkChain();
     const chainId = quantity(this.#config.chain_id);
-    return this.#ask('eth_sendTransaction', { from: this.#wallet.address, to, data, value: quantity(value), chainId });
+    return this.#rpc('eth_sendTransaction', { from: this.#wallet.address, to, data, value: quantity(value), chainId });
   }
 
   async #onChain(): Promise<boolean> {
-    return Number(await this.#ask('eth_chainId')) === this.#config.chain_id;
+    return Number(await this.#rpc('eth_chainId')) === this.#config.chain_id;
   }
 
   async #checkChain() {
@@ -259,14 +260,14 @@ export class Bridge<A extends Application = Untyped> {
   }
 
   #receipt(tx: string) {
-    return this.#ask<{ status: string; blockNumber: string; logs: Log[] } | null>('eth_getTransactionReceipt', tx);
+    return this.#rpc<{ status: string; blockNumber: string; logs: Log[] } | null>('eth_getTransactionReceipt', tx);
   }
 
   async #number(tag: string): Promise<number> {
-    return Number((await this.#ask<{ number: string }>('eth_getBlockByNumber', tag, false)).number);
+    return Number((await this.#rpc<{ number: string }>('eth_getBlockByNumber', tag, false)).number);
   }
 
-  #ask<T>(method: string, ...params: unknown[]): Promise<T> {
+  #rpc<T>(method: string, ...params: unknown[]): Promise<T> {
     return this.#wallet.provider.request({ method, params }) as Promise<T>;
   }
 }

@@ -13,7 +13,7 @@ export const zeroHash = '0'.repeat(64);
 
 export function unhex(digits: string, length?: number): Bytes {
   const bytes = hexToBytes(digits) as Bytes;
-  check(digits === digits.toLowerCase() && bytes.length === (length ?? bytes.length), 'bad hex digits');
+  check(digits === digits.toLowerCase() && bytes.length === (length ?? bytes.length), 'invalid hex string');
   return bytes;
 }
 

@@ -3,10 +3,10 @@ import { getReceipt } from './batch.js';
 import { digest, utf8 } from './bytes.js';
 import { UnavailableError, check, hasCode } from './errors.js';
 import { type EventOptions, EventStream } from './events.js';
-import { pause, textOf, within } from './http.js';
+import { pause, readText, withTimeout } from './http.js';
 import { parse, stringify } from './json.js';
 import type { Signer } from './keys.js';
-import { type NodeOptions, Nodes, type Question, backoffMs, unwrap } from './nodes.js';
+import { type NodeOptions, Nodes, type NodeRequest, backoffMs, unwrap } from './nodes.js';
 import { SendQueue } from './sendqueue.js';
 import { type Arguments, Sender, type SenderOptions, methods } from './sender.js';
 import { Submitter, checkInBlock, receiptKey } from './submitter.js';
@@ -17,7 +17,7 @@ import type {
   CallOptions,
   DryRun,
   EventOf,
-  EventPlace,
+  EventLocation,
   MapEntry,
   MapKey,
   Receipt,
@@ -126,7 +126,7 @@ export class Client<A extends Application = Untyped> {
    */
   events<T extends keyof A['events'] & string>(
     options: EventOptions<T> = {},
-  ): AsyncGenerator<EventOf<A, T> & EventPlace, void> {
+  ): AsyncGenerator<EventOf<A, T> & EventLocation, void> {
     return new EventStream(this.#nodes, this.#verifier, options).run() as AsyncGenerator<any, void>;
   }
 
@@ -171,29 +171,32 @@ export class Client<A extends Application = Untyped> {
   dryRun({ payload }: { payload: string }, options?: CallOptions): Promise<DryRun<A>> {
     const body = JSON.stringify({ payload });
     const url = (node: string) => `${node}/v1/transactions?dry_run=1`;
-    return this.#believe(options, {
-      ask: async (node, signal) => parse(await textOf(await this.#nodes.request(url(node), signal, body))),
+    return this.#callUnverified(options, {
+      send: async (node, signal) => parse(await readText(await this.#nodes.request(url(node), signal, body))),
     });
   }
 
   /** Fetches JSON from any API path, such as "/v1/status". The result comes from a single node and is not verified. */
   unverified<T = unknown>(path: string, options?: CallOptions): Promise<T> {
-    return this.#believe(options, { history: true, ask: (node, signal) => this.#nodes.getJSON(node + path, signal) });
+    return this.#callUnverified(options, {
+      history: true,
+      send: (node, signal) => this.#nodes.getJSON(node + path, signal),
+    });
   }
 
   #call<T>(options: CallOptions | undefined, run: (signal: AbortSignal) => Promise<T>): Promise<T> {
-    return within(options?.signal, this.#timeoutMs, run);
+    return withTimeout(options?.signal, this.#timeoutMs, run);
   }
 
-  #believe<T>(options: CallOptions | undefined, question: Question<T>): Promise<T> {
-    return this.#call(options, async (signal) => (await this.#nodes.agree({ ...question, single: true }, signal))[0]);
+  #callUnverified<T>(options: CallOptions | undefined, request: NodeRequest<T>): Promise<T> {
+    return this.#call(options, async (signal) => (await this.#nodes.agree({ ...request, single: true }, signal))[0]);
   }
 
   async #agreeOnReceipt(hash: string, signal: AbortSignal): Promise<Receipt<A>> {
     const [receipt] = await this.#nodes.agree<Receipt<A>>(
       {
         history: true,
-        ask: (node, signal) => getReceipt(this.#nodes, node, hash, signal),
+        send: (node, signal) => getReceipt(this.#nodes, node, hash, signal),
         key: receiptKey,
         refuted: () => true,
       },
@@ -213,9 +216,9 @@ export class Client<A extends Application = Untyped> {
         {
           once: true,
           round,
-          ask: async (node, signal) => {
+          send: async (node, signal) => {
             const response = await this.#nodes.request(`${node}/v1/app/${path}?${query}`, signal);
-            return { text: await textOf(response), height: response.headers.get('Baton-Height') };
+            return { text: await readText(response), height: response.headers.get('Baton-Height') };
           },
           key: ({ text }) => digest([text]),
           refuted: ({ height }, agreed) => agreed.every((a) => a.height === height),
@@ -226,10 +229,10 @@ export class Client<A extends Application = Untyped> {
     // at the same recent height. A node only starts to retain recent states after the first such query, so that query
     // may fail.
     for (let round = 0; !signal.aborted; round++) {
-      const [answer] = await compare(round).catch((e) => (round > 0 && hasCode(e, 'gone') ? [] : Promise.reject(e)));
-      if (answer) return parse(answer.text);
+      const [reply] = await compare(round).catch((e) => (round > 0 && hasCode(e, 'gone') ? [] : Promise.reject(e)));
+      if (reply) return parse(reply.text);
       if (round > 1) await pause(signal, backoffMs(round - 1));
-      query.set('at_height', `${(await this.#verifier.newestEvents(signal)).at}`);
+      query.set('at_height', `${(await this.#verifier.latestEvents(signal)).at}`);
     }
     throw new UnavailableError('the nodes returned different responses', { cause: signal.reason });
   }

@@ -66,7 +66,7 @@ export class UnknownOutcomeError extends Error {
 /** The witnesses agree on a receipt, but the signed block does not confirm it. */
 export class UnconfirmedReceiptError extends UnknownOutcomeError {}
 
-/** A response from `node` is false or stale. The client reports it to `onLie` and tries another node. */
+/** A response from `node` is false or stale. The client reports it to `onInvalidResponse` and tries another node. */
 export class VerificationError extends Error {
   override name = 'VerificationError';
 

@@ -4,13 +4,13 @@
 import { accountOf } from './accounts.js';
 import { zeroHash } from './bytes.js';
 import { check, hasCode, outcomeOf, UnavailableError, VerificationError, verifying } from './errors.js';
-import { type Frame, badCertificate, child, pause, within } from './http.js';
+import { type Frame, badCertificate, childSignal, pause, withTimeout } from './http.js';
 import { parseKeepingSource, sourceOf } from './json.js';
 import { type Nodes, backoffMs } from './nodes.js';
-import { ChainReplacedError, Trail, heightOf, isPosition } from './position.js';
+import { ChainReplacedError, PositionHistory, heightOf, isPosition } from './position.js';
 import { type BlockEvents, eventsHash } from './proofs.js';
-import type { EventPlace } from './types.js';
-import type { NewestEvents, Verifier } from './verifier.js';
+import type { EventLocation } from './types.js';
+import type { LatestEvents, Verifier } from './verifier.js';
 
 export interface EventOptions<T = string> {
   /** The height to start at. By default, the stream starts after the latest block at the time that iteration begins. */
@@ -38,7 +38,7 @@ export interface EventOptions<T = string> {
   signal?: AbortSignal;
 }
 
-type Event = EventPlace & { type: string; fields: object };
+type Event = EventLocation & { type: string; fields: object };
 
 /**
  * A point in the stream: a height, the hash of the latest events up to that height, and the stream position of its
@@ -51,10 +51,10 @@ type Selection = { cursor: Cursor; events: BlockEvents['events'] };
  * The events received from one node so far, while catching up to the proof in `goal`. `last` and `selected` are not
  * verified yet.
  */
-type Download = { goal: NewestEvents; last: Cursor; selected: Selection[] };
+type Download = { goal: LatestEvents; last: Cursor; selected: Selection[] };
 
 /** Browsers allow six connections per host, and the stream uses one of them. */
-const blocksAtOnce = 4;
+const concurrentBlockReads = 4;
 /** Three heartbeat intervals. */
 const deadStreamMs = 1200;
 /** How long a node may take to send events that a proof has shown to exist. */
@@ -63,10 +63,10 @@ const catchUpMs = 1000;
  * How long a stream waits for nodes that are down or busy while the other nodes refuse it. The wait is longer for
  * pruned blocks and bad certificates, because the only node that can serve the stream may be restarting.
  */
-const refusalPatienceMs = (refusal: unknown) =>
+const refusalGraceMs = (refusal: unknown) =>
   hasCode(refusal, 'not_found') || badCertificate(refusal) ? 30_000 : 3000;
 /** A connection that lasts this long counts as a success, even if the chain had no events. */
-const usefulMs = 3000;
+const stableStreamMs = 3000;
 /** The timeout for fetching one proof or one block. The stream retries after a timeout. */
 const stepMs = 60_000;
 
@@ -78,7 +78,7 @@ async function* blocksOf(
   for await (const { id, event, data } of frames) {
     if (event !== 'app') continue;
     yield await verifying(node, () => {
-      check(isPosition(id), 'its events have no position');
+      check(isPosition(id), 'the events have no position');
       return Object.assign(parseKeepingSource(data!), { id });
     });
   }
@@ -87,7 +87,7 @@ async function* blocksOf(
 const eventsAfter = (node: string, { height, id }: Omit<Cursor, 'hash'>) =>
   `${node}/v1/events?app=1&${id ? `after=${id}` : `from=${height + 1}`}`;
 
-const cursorAt = ({ at, atHash, hash }: NewestEvents): Cursor => ({ height: at, hash, id: `${at}-${atHash}` });
+const cursorAt = ({ at, atHash, hash }: LatestEvents): Cursor => ({ height: at, hash, id: `${at}-${atHash}` });
 
 /** Adds the resume position to the last event of a block. */
 const withPosition = (events: Event[], position: string): Event[] =>
@@ -101,7 +101,7 @@ export class EventStream {
    * cannot inject a false position.
    */
   #cursor: Cursor | undefined;
-  readonly #trail = new Trail();
+  readonly #trail = new PositionHistory();
   /**
    * Downloads survive reconnections. They are kept per node, so that a dishonest node cannot spoil the progress made
    * with another node.
@@ -137,13 +137,13 @@ export class EventStream {
     const refusedAt = new Map<string, number>(); // when each node started to refuse every attempt
     for (let i = 0; !parent?.aborted; i++) {
       const node = urls[i % urls.length];
-      const { signal, end } = child(parent);
+      const { signal, end } = childSignal(parent);
       const triedAt = performance.now();
       let failure: unknown;
       try {
-        this.#cursor ??= await within(signal, stepMs, (signal) => this.#start(node, signal));
+        this.#cursor ??= await withTimeout(signal, stepMs, (signal) => this.#start(node, signal));
         if (this.#cursor.id) this.#trail.add(this.#cursor.id);
-        for await (const event of verify ? this.#verified(node, signal) : this.#believed(node, signal)) {
+        for await (const event of verify ? this.#verifiedEvents(node, signal) : this.#unverifiedEvents(node, signal)) {
           if (parent?.aborted) return;
           yield event;
         }
@@ -166,7 +166,7 @@ export class EventStream {
       const isRefusal = (outcomeOf(failure) === 'final' && !replaced) || badCertificate(failure);
       // #silent is 0 if this connection opened a stream, in which case the earlier refusals no longer count.
       const streamHasBroken = this.#silent === 0 && !isRefusal;
-      if (streamHasBroken && now - triedAt > usefulMs) this.#failures = 0;
+      if (streamHasBroken && now - triedAt > stableStreamMs) this.#failures = 0;
       if (streamHasBroken || this.#failures === 0) refusedAt.clear();
       if (isRefusal) {
         if (!refusedAt.has(node)) refusedAt.set(node, now);
@@ -174,7 +174,7 @@ export class EventStream {
         // one dishonest node cannot end the stream. Bad certificates require a majority, so that one expired
         // certificate does not turn an outage of the other nodes into an error.
         const enough = badCertificate(failure) ? Math.floor(urls.length / 2) + 1 : this.nodes.witnesses;
-        const needed = now - refusedAt.get(node)! > refusalPatienceMs(failure) ? enough : urls.length;
+        const needed = now - refusedAt.get(node)! > refusalGraceMs(failure) ? enough : urls.length;
         if (refusedAt.size >= needed) throw failure;
       } else {
         refusedAt.delete(node);
@@ -200,16 +200,16 @@ export class EventStream {
    * undefined. Without that hash, a node could omit the first events unnoticed.
    */
   async #provenStart(height: number | undefined, id: string | undefined, signal: AbortSignal): Promise<Cursor> {
-    const newest = await this.verifier.newestEvents(signal);
-    if (height === undefined || (!id && height >= newest.height)) return cursorAt(newest);
+    const latest = await this.verifier.latestEvents(signal);
+    if (height === undefined || (!id && height >= latest.height)) return cursorAt(latest);
     const [hash] = await this.nodes.agree<string>(
       {
-        ask: async (node, signal) => {
+        send: async (node, signal) => {
           // No timeout, because agree() hedges.
           const frames = this.nodes.frames(eventsAfter(node, { height, id }), signal, () => Infinity);
-          if (height < newest.height) return (await blocksOf(node, frames).next()).value!.previous_hash;
+          if (height < latest.height) return (await blocksOf(node, frames).next()).value!.previous_hash;
           await frames.next(); // throws unless the node accepts the position
-          return newest.hash;
+          return latest.hash;
         },
         history: true,
         key: JSON.stringify,
@@ -246,7 +246,7 @@ export class EventStream {
     );
   }
 
-  async *#verified(node: string, signal: AbortSignal): AsyncGenerator<Event> {
+  async *#verifiedEvents(node: string, signal: AbortSignal): AsyncGenerator<Event> {
     const resumed = this.#downloads.get(node);
     try {
       yield* this.#download(node, resumed?.last ?? this.#cursor!, signal);
@@ -277,12 +277,12 @@ export class EventStream {
       if (!download) {
         const announced = await pause(signal, this.options.silenceMs ?? 10_000, next);
         if (announced) await next;
-        const goal = await within(signal, stepMs, (signal) => this.verifier.newestEvents(signal));
+        const goal = await withTimeout(signal, stepMs, (signal) => this.verifier.latestEvents(signal));
         const last = this.#cursor!;
         if (goal.height <= last.height) {
           // Usually the next connection ends with chain_replaced.
           if (goal.hash !== last.hash) throw new UnavailableError('the proof contradicts the earlier events');
-          await verifying(node, () => check(!announced, 'it sent events that are not on the chain'));
+          await verifying(node, () => check(!announced, 'the node sent events that are not on the chain'));
         }
         download = { goal, last, selected: [] };
         if (goal.height > last.height) this.#downloads.set(node, download);
@@ -299,10 +299,10 @@ export class EventStream {
         download.last = await verifying(node, () => {
           check(
             block.height > last.height && block.previous_hash === last.hash,
-            'its events do not link to the preceding events',
+            'the events do not link to the preceding events',
           );
           const cursor = { height: block.height, hash: eventsHash(block), id: block.id };
-          check(cursor.height < goal.height || cursor.hash === goal.hash, 'its events do not match the chain');
+          check(cursor.height < goal.height || cursor.hash === goal.hash, 'the events do not match the chain');
           const events = this.#select(block);
           if (events.length > 0) selected.push({ cursor, events });
           return cursor;
@@ -310,7 +310,7 @@ export class EventStream {
         this.#failures = 0;
       }
       this.#downloads.clear();
-      yield* this.#withPlaces(selected, signal);
+      yield* this.#withLocations(selected, signal);
       if (goal.at >= this.#cursor!.height) this.#advance(cursorAt(goal));
     }
   }
@@ -319,11 +319,11 @@ export class EventStream {
    * Yields proven events with their time and transaction hash. The events hash covers neither, so they are taken from
    * the verified blocks.
    */
-  async *#withPlaces(selected: Selection[], signal: AbortSignal): AsyncGenerator<Event> {
+  async *#withLocations(selected: Selection[], signal: AbortSignal): AsyncGenerator<Event> {
     const read = ({ cursor }: Selection) =>
-      within(signal, stepMs, (signal) => this.verifier.block(cursor.height, signal));
-    for (let first = 0; first < selected.length; first += blocksAtOnce) {
-      const some = selected.slice(first, first + blocksAtOnce);
+      withTimeout(signal, stepMs, (signal) => this.verifier.block(cursor.height, signal));
+    for (let first = 0; first < selected.length; first += concurrentBlockReads) {
+      const some = selected.slice(first, first + concurrentBlockReads);
       for (const [i, { height, hash, time, transactions }] of (await Promise.all(some.map(read))).entries()) {
         const id = `${height}-${hash}`;
         const { cursor, events } = some[i];
@@ -336,7 +336,7 @@ export class EventStream {
     }
   }
 
-  async *#believed(node: string, signal: AbortSignal): AsyncGenerator<Event> {
+  async *#unverifiedEvents(node: string, signal: AbortSignal): AsyncGenerator<Event> {
     const { types = [], account } = this.options;
     const filter = new URLSearchParams(types.map((t) => ['type', t]));
     if (account) filter.set('account', account);

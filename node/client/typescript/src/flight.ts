@@ -159,7 +159,8 @@ export class Flight {
       this.#rejection = error;
       return 'open';
     } else if (this.noopRefusal) {
-      call.giveUp(because(`${this.#rejection!.message}; the no-op that would cancel it was refused`, this.noopRefusal));
+      const context = `${this.#rejection!.message}; the no-op that would cancel the transaction was refused`;
+      call.giveUp(wrapError(context, this.noopRefusal));
     } else if (tx === 'rejected' && (noop === 'nonceTaken' || noop === 'receiptGone')) {
       // The nonce has been used, perhaps by this very transaction. If that happened just after the rejection, one more
       // round reveals it. Otherwise the nodes refuse the transaction before they check its nonce, for example because
@@ -173,9 +174,9 @@ export class Flight {
       return 'open';
     } else if (!call.genuine) {
       // A forged transaction must not make the sender pay for an unlimited number of no-ops.
-      call.giveUp(new Error("a lower nonce is unused, and the sender's keys have not signed this transaction"));
+      call.giveUp(new Error("cannot fill a lower nonce: the sender's keys have not signed this transaction"));
     } else if (blocked && this.#exposed) {
-      call.giveUp(because('the no-op that would fill a lower nonce was refused', blocked));
+      call.giveUp(wrapError('the no-op that would fill a lower nonce was refused', blocked));
     } else if (blocked) {
       const rejection = new RejectedError(error);
       rejection.message += `; the no-op that would fill the lower nonce was refused: ${blocked.message}`;
@@ -189,5 +190,5 @@ export class Flight {
 }
 
 /** Returns an error that adds context to its cause. */
-export const because = (context: string, cause: unknown): Error =>
+export const wrapError = (context: string, cause: unknown): Error =>
   new Error(`${context}: ${messageOf(cause)}`, { cause });

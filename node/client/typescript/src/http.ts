@@ -2,15 +2,15 @@
 // preflight.
 import { ApiError, check } from './errors.js';
 
-export const maxAnswerChars = 16 << 20;
+export const maxResponseChars = 16 << 20;
 
 /** Calls `run` with a signal that is aborted when `parent` is aborted, after `ms`, or when `run` finishes. */
-export async function within<T>(
+export async function withTimeout<T>(
   parent: AbortSignal | undefined,
   ms: number,
   run: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const { signal, end } = child(parent);
+  const { signal, end } = childSignal(parent);
   const timeOut = () => end(new DOMException(`no response within ${ms} ms`, 'TimeoutError')); // as AbortSignal.timeout
   const timer = setTimeout(timeOut, Math.min(ms, 2 ** 31 - 1));
   try {
@@ -22,7 +22,7 @@ export async function within<T>(
 }
 
 /** Returns a signal that is aborted when `parent` is aborted or `end` is called. The caller must always call `end`. */
-export function child(parent: AbortSignal | undefined): { signal: AbortSignal; end(reason?: unknown): void } {
+export function childSignal(parent: AbortSignal | undefined): { signal: AbortSignal; end(reason?: unknown): void } {
   const own = new AbortController();
   const follow = () => end(parent?.reason);
   function end(reason?: unknown) {
@@ -36,7 +36,7 @@ export function child(parent: AbortSignal | undefined): { signal: AbortSignal; e
 
 /** Waits for `ms`, but only until the signal is aborted or `early` settles. Reports whether `early` has settled. */
 export function pause(signal: AbortSignal | undefined, ms: number, early?: Promise<unknown>): Promise<boolean> {
-  return within(
+  return withTimeout(
     signal,
     ms,
     (over) =>
@@ -52,18 +52,18 @@ export function pause(signal: AbortSignal | undefined, ms: number, early?: Promi
 }
 
 /** Yields the body of a response in chunks. */
-async function* pieces(response: Response): AsyncGenerator<string> {
+async function* readChunks(response: Response): AsyncGenerator<string> {
   const reader = response.body?.getReader();
   const decoder = new TextDecoder();
-  for (let piece = await reader?.read(); piece?.value; piece = await reader?.read()) {
-    yield decoder.decode(piece.value, { stream: true });
+  for (let chunk = await reader?.read(); chunk?.value; chunk = await reader?.read()) {
+    yield decoder.decode(chunk.value, { stream: true });
   }
 }
 
-export async function textOf(response: Response, maxChars = maxAnswerChars): Promise<string> {
+export async function readText(response: Response, maxChars = maxResponseChars): Promise<string> {
   let text = '';
-  for await (const piece of pieces(response)) {
-    text += piece;
+  for await (const chunk of readChunks(response)) {
+    text += chunk;
     check(text.length <= maxChars, 'the response is too large');
   }
   return text;
@@ -82,7 +82,7 @@ export async function request(url: string, signal: AbortSignal, token?: string, 
     cache: 'no-store',
   });
   if (response.ok) return response;
-  const error = await textOf(response)
+  const error = await readText(response)
     .then((text) => JSON.parse(text).error)
     .catch(() => undefined);
   throw errorOf(response.status, error, response.headers.get('Retry-After'));
@@ -126,18 +126,18 @@ export async function* frames(
   silenceMs: () => number,
   token?: string,
 ): AsyncGenerator<Frame, never> {
-  async function inTime<T>(next: Promise<T>): Promise<T> {
+  async function withIdleTimeout<T>(next: Promise<T>): Promise<T> {
     check(await pause(undefined, silenceMs(), next), 'the stream has stalled');
     return next;
   }
-  const body = pieces(await inTime(request(url, signal, token)));
+  const body = readChunks(await withIdleTimeout(request(url, signal, token)));
   let frame: Frame = {};
   let rest = '';
-  for (let piece = await inTime(body.next()); !piece.done; piece = await inTime(body.next())) {
-    const lines = piece.value.split('\n');
+  for (let chunk = await withIdleTimeout(body.next()); !chunk.done; chunk = await withIdleTimeout(body.next())) {
+    const lines = chunk.value.split('\n');
     lines[0] = rest + lines[0];
     rest = lines.pop()!;
-    check(rest.length <= maxAnswerChars, 'an event is too large');
+    check(rest.length <= maxResponseChars, 'an event is too large');
     for (const line of lines) {
       const field = /^(id|event|data): ?/.exec(line);
       if (field) frame[field[1] as keyof Frame] = line.slice(field[0].length); // nodes never split data across lines

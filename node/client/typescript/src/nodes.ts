@@ -1,5 +1,5 @@
-// Sends a request to one node after another until enough of them return the same response. The request is called a
-// question, a node's final response is its answer, and the nodes whose answers agree are the witnesses.
+// Sends a request to one node after another until enough of them return the same response. A node's final
+// response is its reply, and the nodes whose replies agree are the witnesses.
 import {
   ApiError,
   UnavailableError,
@@ -13,8 +13,8 @@ import {
   refusesToken,
   rejectsCopy,
 } from './errors.js';
-import { Estimator, initialMs, longestMs } from './hedge.js';
-import { type Frame, child, frames, pause, request, textOf, within } from './http.js';
+import { Estimator, initialDelayMs, maxDelayMs } from './hedge.js';
+import { type Frame, childSignal, frames, pause, request, readText, withTimeout } from './http.js';
 import { parse } from './json.js';
 import { nonceOf } from './transaction.js';
 import type { Transaction } from './types.js';
@@ -33,7 +33,7 @@ export interface NodeOptions {
    */
   token?: string;
   /** Called for each false or stale response that the client has rejected. The default is console.warn. */
-  onLie?(lie: VerificationError): void;
+  onInvalidResponse?(error: VerificationError): void;
   /**
    * How long to wait for a response before also trying another node, in milliseconds. Further nodes follow after at
    * most 250 each. By default it adapts to the observed latency, between 40 and 3000, and is 250 until the first
@@ -42,12 +42,12 @@ export interface NodeOptions {
   hedgeMs?: number;
 }
 
-export interface Question<T> {
+export interface NodeRequest<T> {
   /** Sends the request to one node. It must be idempotent, and safe to run for several nodes concurrently. */
-  ask(node: string, signal: AbortSignal): Promise<T>;
-  /** Two answers agree if they have the same key. Without this function, all successful answers agree. */
+  send(node: string, signal: AbortSignal): Promise<T>;
+  /** Two replies agree if they have the same key. Without this function, all successful replies agree. */
   key?(value: T): string;
-  /** Accept a single successful answer. A refusal still requires the usual number of witnesses. */
+  /** Accept a single successful reply. A refusal still requires the usual number of witnesses. */
   single?: boolean;
   /** Give up once every node has been asked and they disagree, instead of asking them again. */
   once?: boolean;
@@ -56,20 +56,20 @@ export interface Question<T> {
    * node could prevent a slow honest node from ever being heard.
    */
   round?: number;
-  /** Reports whether an answer must be dishonest, given the answers that agree. */
+  /** Reports whether a reply must be dishonest, given the replies that agree. */
   refuted?(value: T, agreed: T[]): boolean;
-  /** The question reads blocks, receipts or the index, which some nodes lack. */
+  /** The request reads blocks, receipts or the index, which some nodes lack. */
   history?: boolean;
-  /** The transaction that `ask` sends. */
+  /** The transaction that `send` submits. */
   transaction?: Transaction;
 }
 
-/** Several questions that share their requests, such as the transactions of a batch. Each is decided separately. */
-export interface Questions<T> extends Omit<Question<T>, 'ask' | 'transaction'> {
-  /** One element for each question: the transaction that it sends, if any. */
+/** Several requests that share their HTTP requests, such as the transactions of a batch. Each is decided separately. */
+export interface NodeRequestBatch<T> extends Omit<NodeRequest<T>, 'send' | 'transaction'> {
+  /** One element for each request: the transaction that it sends, if any. */
   transactions: (Transaction | undefined)[];
-  /** Asks one node the questions with the given indexes, and returns a result for each. */
-  ask(node: string, signal: AbortSignal, indexes: number[]): Promise<PromiseSettledResult<T>[]>;
+  /** Sends one node the requests with the given indexes, and returns a result for each. */
+  send(node: string, signal: AbortSignal, indexes: number[]): Promise<PromiseSettledResult<T>[]>;
 }
 
 /** The state of one node during a call. */
@@ -78,27 +78,27 @@ interface Target {
   tries: number;
   /** When the latest attempt started, and how long it took. */
   sentAt: number;
-  tookMs: number;
+  elapsedMs: number;
   /** When the attempt in flight counts as slow, or undefined if no attempt is in flight. */
   slowAt?: number;
   readyAt: number;
 }
 
-/** One node's final response to one question. */
-interface Answer<T> {
+/** One node's final response to one request. */
+interface Reply<T> {
   from: Target;
   key: string;
   value?: T;
   refusal?: ApiError;
 }
 
-/** The state of one question. */
+/** The state of one request. */
 interface Tally<T> {
   index: number;
   transaction: Transaction | undefined;
-  /** The latest answer of each node. */
-  answers: Map<Target, Answer<T>>;
-  asked: boolean;
+  /** The latest reply of each node. */
+  replies: Map<Target, Reply<T>>;
+  attempted: boolean;
   /** The number of attempts that are running, have an unknown outcome, or have succeeded. */
   unrefused: number;
 }
@@ -133,7 +133,7 @@ export class Nodes {
   readonly #writes = new Estimator();
   readonly #batchWrites = new Estimator();
   readonly #token: string | undefined;
-  readonly #onLie: (lie: VerificationError) => void;
+  readonly #onInvalidResponse: (error: VerificationError) => void;
 
   constructor(options: NodeOptions) {
     this.order = [
@@ -151,7 +151,7 @@ export class Nodes {
       'at least one node is required, and witnesses must be between 1 and the number of nodes',
     );
     this.#hedgeMs = options.hedgeMs;
-    this.#onLie = options.onLie ?? console.warn;
+    this.#onInvalidResponse = options.onInvalidResponse ?? console.warn;
     this.#token = options.token;
     check(!this.#token || /^[!-~]+$/.test(this.#token), 'a token must be printable ASCII without spaces');
   }
@@ -162,70 +162,70 @@ export class Nodes {
   }
 
   async getJSON(url: string, signal: AbortSignal, maxChars?: number): Promise<any> {
-    return parse(await textOf(await this.request(url, signal), maxChars));
+    return parse(await readText(await this.request(url, signal), maxChars));
   }
 
   frames(url: string, signal: AbortSignal, silenceMs: () => number): AsyncGenerator<Frame, never> {
     return frames(url, signal, silenceMs, this.#token);
   }
 
-  /** Passes a failure to onLie if it is a VerificationError. An exception in onLie does not end the call. */
+  /** Passes a failure to onInvalidResponse if it is a VerificationError. If that throws, the call continues. */
   report(failure: unknown): void {
-    if (failure instanceof VerificationError) queueMicrotask(() => this.#onLie(failure));
+    if (failure instanceof VerificationError) queueMicrotask(() => this.#onInvalidResponse(failure));
   }
 
   /**
-   * Asks the nodes until enough of them agree, and returns the agreeing answers. If the question sets `once` and the
+   * Asks the nodes until enough of them agree, and returns the agreeing replies. If the request sets `once` and the
    * nodes disagree, it returns an empty array. If the nodes agree on a refusal, it throws that ApiError. When the
    * signal is aborted, it throws an UnavailableError or an UnknownOutcomeError.
    */
-  async agree<T>(q: Question<T>, signal: AbortSignal): Promise<T[]> {
-    const ask = (node: string, signal: AbortSignal) => Promise.allSettled([q.ask(node, signal)]);
-    return unwrap((await this.agreeOnEach({ ...q, transactions: [q.transaction], ask }, signal))[0]);
+  async agree<T>(req: NodeRequest<T>, signal: AbortSignal): Promise<T[]> {
+    const send = (node: string, signal: AbortSignal) => Promise.allSettled([req.send(node, signal)]);
+    return unwrap((await this.agreeOnEach({ ...req, transactions: [req.transaction], send }, signal))[0]);
   }
 
-  /** Returns what `agree` would return or throw for each question. Only undecided questions are asked again. */
-  async agreeOnEach<T>(q: Questions<T>, parent: AbortSignal): Promise<PromiseSettledResult<T[]>[]> {
-    const { signal, end } = child(parent);
-    const targets: Target[] = this.order.map((node) => ({ node, tries: 0, sentAt: 0, tookMs: 0, readyAt: 0 }));
-    const tallies = q.transactions.map(
-      (transaction, index): Tally<T> => ({ index, transaction, answers: new Map(), asked: false, unrefused: 0 }),
+  /** Returns what `agree` would return or throw for each request. Only undecided requests are sent again. */
+  async agreeOnEach<T>(req: NodeRequestBatch<T>, parent: AbortSignal): Promise<PromiseSettledResult<T[]>[]> {
+    const { signal, end } = childSignal(parent);
+    const targets: Target[] = this.order.map((node) => ({ node, tries: 0, sentAt: 0, elapsedMs: 0, readyAt: 0 }));
+    const tallies = req.transactions.map(
+      (transaction, index): Tally<T> => ({ index, transaction, replies: new Map(), attempted: false, unrefused: 0 }),
     );
     const running = new Set<Promise<unknown>>();
-    const hedgeMs = (this.#hedgeMs ?? this.#latenciesOf(q).delayMs()) * 2 ** (q.round ?? 0);
+    const hedgeMs = (this.#hedgeMs ?? this.#latenciesOf(req).delayMs()) * 2 ** (req.round ?? 0);
     let lastFailure: unknown;
     try {
       while (!signal.aborted) {
-        const open = tallies.filter((tally) => !this.#agreed(q, tally));
+        const open = tallies.filter((tally) => !this.#agreed(req, tally));
         const now = performance.now();
         if (open.length === 0) {
-          const agreed = tallies.map((tally) => this.#agreed(q, tally)!);
-          const refused = agreed.filter(([answer]) => answer.refusal);
-          const patienceMs = Math.max(...refused.map((group) => refusalWaitsUntil(q, group, targets, hedgeMs))) - now;
-          if (patienceMs <= 0) {
-            this.#learn(q, agreed, tallies, targets);
-            return tallies.map((tally, i) => this.#conclude(q, tally, agreed[i]));
+          const agreed = tallies.map((tally) => this.#agreed(req, tally)!);
+          const refused = agreed.filter(([reply]) => reply.refusal);
+          const graceMs = Math.max(...refused.map((group) => refusalDeadline(req, group, targets, hedgeMs))) - now;
+          if (graceMs <= 0) {
+            this.#updateStats(req, agreed, tallies, targets);
+            return tallies.map((tally, i) => this.#toResult(req, tally, agreed[i]));
           }
-          await pause(signal, patienceMs, Promise.race(running));
+          await pause(signal, graceMs, Promise.race(running));
           continue;
         }
 
-        // The first undecided question determines which node to ask. The other questions share its request.
+        // The first undecided request determines which node to ask. The other requests share its HTTP request.
         const groups = groupsOf(open[0]);
         const disagree = groups.some((group) => group.length < groups.length);
         const awaited = targets.map((t) => t.slowAt ?? 0).filter((slowAt) => slowAt > now);
-        if (disagree && q.once && awaited.length === 0 && targets.every((t) => t.tries > 0))
+        if (disagree && req.once && awaited.length === 0 && targets.every((t) => t.tries > 0))
           return tallies.map(() => ({ status: 'fulfilled', value: [] }));
         if (disagree) this.lastFailure = lastFailure = new Error('the nodes returned different responses');
-        const wanted = awaited.length < Math.min(...[[], ...groups].map((group) => this.#lacks(q, group)));
-        const idle = targets.filter((t) => t.slowAt === undefined && (!open[0].answers.has(t) || disagree));
+        const wanted = awaited.length < Math.min(...[[], ...groups].map((group) => this.#missingWitnesses(req, group)));
+        const idle = targets.filter((t) => t.slowAt === undefined && (!open[0].replies.has(t) || disagree));
         const next = wanted ? idle.sort((a, b) => a.readyAt - b.readyAt)[0] : undefined;
         if (next && next.readyAt <= now) {
           // If a node has already exceeded the delay, a partition may have cut off this node too. Slow responses in the
           // past can raise the delay to seconds, so do not wait that long again.
           const overdue = running.size > awaited.length;
-          next.slowAt = now + (overdue ? Math.min(hedgeMs, initialMs * 2 ** (q.round ?? 0)) : hedgeMs);
-          const attempt = this.#attempt(q, next, open, signal).then((failure) => {
+          next.slowAt = now + (overdue ? Math.min(hedgeMs, initialDelayMs * 2 ** (req.round ?? 0)) : hedgeMs);
+          const attempt = this.#attempt(req, next, open, signal).then((failure) => {
             if (failure && !signal.aborted) this.lastFailure = lastFailure = failure;
             running.delete(attempt);
           });
@@ -239,88 +239,88 @@ export class Nodes {
     }
     // After a timeout, try the unresponsive nodes last. Otherwise a caller whose timeouts are shorter than the hedging
     // delay would keep trying the same node. A cancelled call says nothing about the nodes.
-    if (parent.reason?.name === 'TimeoutError') this.#preferAnswering(targets, tallies);
+    if (parent.reason?.name === 'TimeoutError') this.#preferResponsive(targets, tallies);
     const cause = lastFailure ?? parent.reason;
     return tallies.map((tally) => {
-      const agreed = this.#agreed(q, tally);
-      if (agreed && tally.transaction) return this.#conclude(q, tally, agreed);
+      const agreed = this.#agreed(req, tally);
+      if (agreed && tally.transaction) return this.#toResult(req, tally, agreed);
       // A node that has received the signed bytes can submit them, regardless of how it responded.
-      if (tally.transaction && tally.asked) return failed(new UnknownOutcomeError(tally.transaction, cause));
+      if (tally.transaction && tally.attempted) return failed(new UnknownOutcomeError(tally.transaction, cause));
       return failed(new UnavailableError(`too few nodes gave a valid response: ${messageOf(cause)}`, { cause }));
     });
   }
 
-  /** Returns how many more nodes must give the same answer as `group` before it is accepted. */
-  #lacks<T>(q: Questions<T>, group: Answer<T>[]): number {
-    return (q.single && !group[0]?.refusal ? 1 : this.witnesses) - group.length;
+  /** Returns how many more nodes must give the same reply as `group` before it is accepted. */
+  #missingWitnesses<T>(req: NodeRequestBatch<T>, group: Reply<T>[]): number {
+    return (req.single && !group[0]?.refusal ? 1 : this.witnesses) - group.length;
   }
 
-  /** Returns the answers that decide a question, if enough of them agree. A value overrules a refusal. */
-  #agreed<T>(q: Questions<T>, tally: Tally<T>): Answer<T>[] | undefined {
-    const enough = groupsOf(tally).filter((group) => this.#lacks(q, group) <= 0);
-    return enough.find(([answer]) => !answer.refusal) ?? enough[0];
+  /** Returns the replies that decide a request, if enough of them agree. A value overrules a refusal. */
+  #agreed<T>(req: NodeRequestBatch<T>, tally: Tally<T>): Reply<T>[] | undefined {
+    const enough = groupsOf(tally).filter((group) => this.#missingWitnesses(req, group) <= 0);
+    return enough.find(([reply]) => !reply.refusal) ?? enough[0];
   }
 
-  /** Asks one node and records its answers. If any question got no final response, it returns the error. */
-  async #attempt<T>(q: Questions<T>, from: Target, open: Tally<T>[], parent: AbortSignal): Promise<unknown> {
+  /** Asks one node and records its replies. If any request got no final response, it returns the error. */
+  async #attempt<T>(req: NodeRequestBatch<T>, from: Target, open: Tally<T>[], parent: AbortSignal): Promise<unknown> {
     from.tries++;
     from.sentAt = performance.now();
     for (const tally of open) {
-      tally.asked = true;
+      tally.attempted = true;
       tally.unrefused++;
     }
     const indexes = open.map((tally) => tally.index);
-    const results = await within(parent, attemptMs, (signal) => q.ask(from.node, signal, indexes)).catch((e) =>
+    const results = await withTimeout(parent, attemptMs, (signal) => req.send(from.node, signal, indexes)).catch((e) =>
       open.map(() => failed(e)),
     );
     let failure: unknown;
     for (const [i, tally] of open.entries()) {
       try {
         const value = unwrap(results[i]);
-        tally.answers.set(from, { from, key: `value ${q.key?.(value)}`, value });
+        tally.replies.set(from, { from, key: `value ${req.key?.(value)}`, value });
       } catch (e) {
         const outcome = outcomeOf(e);
         const refusal = e as ApiError;
-        if (outcome === 'final') tally.answers.set(from, { from, key: refusalKey(refusal, tally), refusal });
+        if (outcome === 'final') tally.replies.set(from, { from, key: refusalKey(refusal, tally), refusal });
         else failure ??= e;
         if (outcome !== 'unknown') tally.unrefused--;
       }
     }
     this.report(failure);
     from.slowAt = undefined;
-    from.tookMs = performance.now() - from.sentAt;
+    from.elapsedMs = performance.now() - from.sentAt;
     from.readyAt = performance.now() + backoffMs(from.tries, failure);
     return failure;
   }
 
-  #latenciesOf<T>(q: Questions<T>): Estimator {
-    if (q.transactions[0]) return q.transactions.length > 1 ? this.#batchWrites : this.#writes;
-    return q.history ? this.#historyReads : this.#reads;
+  #latenciesOf<T>(req: NodeRequestBatch<T>): Estimator {
+    if (req.transactions[0]) return req.transactions.length > 1 ? this.#batchWrites : this.#writes;
+    return req.history ? this.#historyReads : this.#reads;
   }
 
-  /** Makes `targets` the order for later questions, but moves the nodes that failed to respond to the end. */
-  #preferAnswering<T>(targets: Target[], tallies: Tally<T>[]): void {
-    const silent = targets.filter((t) => t.tries > 0 && !tallies.some((tally) => tally.answers.has(t)));
+  /** Makes `targets` the order for later requests, but moves the nodes that failed to respond to the end. */
+  #preferResponsive<T>(targets: Target[], tallies: Tally<T>[]): void {
+    const silent = targets.filter((t) => t.tries > 0 && !tallies.some((tally) => tally.replies.has(t)));
     this.order = [...targets.filter((t) => !silent.includes(t)), ...silent].map((t) => t.node);
   }
 
-  /** Updates the order of the nodes and the latency after all questions are decided. */
-  #learn<T>(q: Questions<T>, agreed: Answer<T>[][], tallies: Tally<T>[], targets: Target[]): void {
+  /** Updates the order of the nodes and the latency after all requests are decided. */
+  #updateStats<T>(req: NodeRequestBatch<T>, agreed: Reply<T>[][], tallies: Tally<T>[], targets: Target[]): void {
     this.lastFailure = undefined;
     const agreeing = targets.filter((t) => agreed.every((group) => group.some(({ from }) => from === t)));
     const others = targets.filter((t) => !agreeing.includes(t));
-    const refusals = agreed.map(([answer]) => answer.refusal).filter(Boolean);
+    const refusals = agreed.map(([reply]) => reply.refusal).filter(Boolean);
     // Keep the order after a refusal: a node that lacks the data must not displace a node that was slow once.
     let order = refusals.length === agreed.length ? targets : [...agreeing, ...others];
     // If the request itself was refused, only another node can report the transaction's outcome.
-    if (q.transactions[0] && refusals.some(refusesRequest)) order = [...others, ...agreeing];
-    this.#preferAnswering(order, tallies);
+    if (req.transactions[0] && refusals.some(refusesRequest)) order = [...others, ...agreeing];
+    this.#preferResponsive(order, tallies);
     // A node may take 2 s to refuse a nonce that is too high, which says nothing about the cluster's speed.
     if (!refusals.some((refusal) => hasCode(refusal, 'bad_nonce')))
-      this.#latenciesOf(q).observe(Math.max(...agreed.flat().map(({ from }) => from.tookMs)));
+      this.#latenciesOf(req).observe(Math.max(...agreed.flat().map(({ from }) => from.elapsedMs)));
   }
 
-  #conclude<T>(q: Questions<T>, tally: Tally<T>, agreed: Answer<T>[]): PromiseSettledResult<T[]> {
+  #toResult<T>(req: NodeRequestBatch<T>, tally: Tally<T>, agreed: Reply<T>[]): PromiseSettledResult<T[]> {
     if (agreed[0].refusal) {
       // Witnesses that agree that a nonce is used may report different next nonces. They all vouch for the lowest.
       const [refusal] = agreed.map((a) => a.refusal!).sort((a, b) => (a.expectedNonce ?? 0) - (b.expectedNonce ?? 0));
@@ -329,10 +329,10 @@ export class Nodes {
       refusal.earlierAttempt = elsewhere && rejectsCopy(refusal);
       return failed(refusal);
     }
-    const values = agreed.map((answer) => answer.value!);
-    for (const answer of tally.answers.values()) {
-      if (answer.value && !agreed.includes(answer) && q.refuted?.(answer.value, values)) {
-        this.report(new VerificationError(answer.from.node, 'its response disagrees with the other nodes'));
+    const values = agreed.map((reply) => reply.value!);
+    for (const reply of tally.replies.values()) {
+      if (reply.value && !agreed.includes(reply) && req.refuted?.(reply.value, values)) {
+        this.report(new VerificationError(reply.from.node, 'the response disagrees with the other nodes'));
       }
     }
     return { status: 'fulfilled', value: values };
@@ -347,10 +347,10 @@ export function unwrap<T>(result: PromiseSettledResult<T>): T {
   return result.value;
 }
 
-/** Returns, for each answer, all answers that agree with it. */
-function groupsOf<T>(tally: Tally<T>): Answer<T>[][] {
-  const answers = [...tally.answers.values()];
-  return answers.map((answer) => answers.filter((other) => other.key === answer.key));
+/** Returns, for each reply, all replies that agree with it. */
+function groupsOf<T>(tally: Tally<T>): Reply<T>[][] {
+  const replies = [...tally.replies.values()];
+  return replies.map((reply) => replies.filter((other) => other.key === reply.key));
 }
 
 /**
@@ -369,13 +369,14 @@ function refusalKey({ code, appCode, expectedNonce }: ApiError, { transaction }:
  * none. Each node evaluates its own copy of a transaction, so a refusal is certain only once those attempts have been
  * refused too. Each attempt gets as much time as the refusing nodes took, plus the hedging delay.
  */
-function refusalWaitsUntil<T>(q: Questions<T>, agreed: Answer<T>[], targets: Target[], hedgeMs: number): number {
+function refusalDeadline<T>(req: NodeRequestBatch<T>, agreed: Reply<T>[], targets: Target[], hedgeMs: number): number {
   const running = targets.filter((t) => t.slowAt !== undefined);
   if (running.length === 0) return -Infinity;
   const refusing = agreed.map(({ from }) => from);
   const sentAt = Math.max(...[...running, ...refusing].map((t) => t.sentAt));
   // These refusals are quick and may be specific to a node. A node that can serve the request may need much longer.
   const { refusal } = agreed[0];
-  if (q.history || refusesToken(refusal) || (q.transactions[0] && refusesRequest(refusal))) return sentAt + longestMs;
-  return sentAt + Math.max(...refusing.map((t) => t.tookMs)) + hedgeMs;
+  if (req.history || refusesToken(refusal) || (req.transactions[0] && refusesRequest(refusal)))
+    return sentAt + maxDelayMs;
+  return sentAt + Math.max(...refusing.map((t) => t.elapsedMs)) + hedgeMs;
 }

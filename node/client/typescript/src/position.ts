@@ -1,6 +1,6 @@
 // Stream positions. A position is "HEIGHT-HASH", because a recovery can put a different block at the same height.
 import { hasCode } from './errors.js';
-import { within } from './http.js';
+import { withTimeout } from './http.js';
 import type { Nodes } from './nodes.js';
 
 export const isPosition = (text: unknown): text is string =>
@@ -25,21 +25,21 @@ export class ChainReplacedError extends Error {
     cause: unknown,
   ) {
     const lost = lostFrom ? `, and blocks from height ${lostFrom} on may be lost` : '';
-    super(`the chain was replaced${lost}: block ${position} is not on it`, { cause });
+    super(`the chain was replaced${lost}: block ${position} is not on the current chain`, { cause });
   }
 }
 
-const maxTrail = 1024;
+const maxPositions = 1024;
 const searchMs = 10_000;
 
 /** Positions that a stream has passed. It keeps the first and at least the latest 512, and thins out the rest. */
-export class Trail {
+export class PositionHistory {
   #positions: string[] = [];
 
   add(position: string): void {
     if (position === this.#positions.at(-1)) return;
-    if (this.#positions.length === maxTrail)
-      this.#positions = this.#positions.filter((_, i) => i % 2 === 0 || i >= maxTrail / 2);
+    if (this.#positions.length === maxPositions)
+      this.#positions = this.#positions.filter((_, i) => i % 2 === 0 || i >= maxPositions / 2);
     this.#positions.push(position);
   }
 
@@ -49,7 +49,7 @@ export class Trail {
    */
   async lostFrom(nodes: Nodes, witnesses: string[], parent: AbortSignal | undefined): Promise<number | undefined> {
     const probe = (position: string, signal: AbortSignal) =>
-      within(signal, searchMs, (signal) =>
+      withTimeout(signal, searchMs, (signal) =>
         Promise.all(
           witnesses.map((node) => nodes.frames(`${node}/v1/events?after=${position}`, signal, () => Infinity).next()),
         ),
@@ -57,7 +57,7 @@ export class Trail {
         () => 'kept',
         (e) => (hasCode(e, 'not_found') ? 'pruned' : 'lost'),
       );
-    return within(parent, searchMs, async (signal) => {
+    return withTimeout(parent, searchMs, async (signal) => {
       let lostFrom: number | undefined;
       for (let rest = this.#positions.slice(0, -1); rest.length > 0;) {
         const middle = rest.length >> 1;

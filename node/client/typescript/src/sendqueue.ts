@@ -6,8 +6,8 @@
 // exist elsewhere, it is reported as rejected only once it is dead.
 import { encode, maxBatchBytes, maxBatchLength } from './batch.js';
 import { ApiError, RejectedError, UnavailableError, check, messageOf } from './errors.js';
-import { Call, Flight, because } from './flight.js';
-import { child, pause } from './http.js';
+import { Call, Flight, wrapError } from './flight.js';
+import { childSignal, pause } from './http.js';
 import { RawJSON, stringify } from './json.js';
 import type { Signer } from './keys.js';
 import { attemptMs, backoffMs } from './nodes.js';
@@ -89,7 +89,7 @@ export class SendQueue {
   #unsigned: Call[] = [];
   #resumed: Call[] = [];
   /** Settles once the signatures of all transactions resumed so far have been checked. */
-  #verified: Promise<unknown> | undefined;
+  #verifiedEvents: Promise<unknown> | undefined;
 
   /** The unsettled flights of the current batch. */
   #batch: Flight[] = [];
@@ -121,7 +121,7 @@ export class SendQueue {
 
   async resume(tx: Transaction, { hook, signal }: ResumeOptions): Promise<Receipt<any>> {
     const verifying = draftOf(tx, this.account, this.keys);
-    this.#verified = Promise.allSettled([this.#verified, verifying]).then(() => {});
+    this.#verifiedEvents = Promise.allSettled([this.#verifiedEvents, verifying]).then(() => {});
     const { draft, genuine } = await verifying;
     const call = new Call({ messages: draft.messages, max_height: draft.max_height }, hook);
     call.signed = { tx, draft };
@@ -143,7 +143,7 @@ export class SendQueue {
     if (call.storing) {
       // The write may still be committed, or another instance of the service may own the order. Only the database knows
       // which transaction may be resumed, so the error does not include a transaction.
-      call.fail(because('the hook did not finish, so read the order again', this.#abortReason));
+      call.fail(wrapError('the hook did not finish, so read the order again', this.#abortReason));
       call.storing.abort(this.#abortReason);
     } else {
       const cause = this.#submitter.lastFailure ?? this.#abortReason;
@@ -156,7 +156,7 @@ export class SendQueue {
   async #run(): Promise<void> {
     this.#running = true;
     for (let idleRounds = 0; ; ) {
-      await this.#verified; // calls that start together share a batch
+      await this.#verifiedEvents; // calls that start together share a batch
       this.#batch = this.#batch.filter((flight) => !flight.call!.ended);
       if (this.#batch.length === 0) {
         this.#gap = undefined;
@@ -195,7 +195,7 @@ export class SendQueue {
 
   /** Runs `work` with a signal that is aborted once all `calls` have ended. If the work throws, the calls give up. */
   async #onBehalfOf(calls: Call[], work: (signal: AbortSignal) => Promise<void>): Promise<void> {
-    const { signal, end } = child(undefined);
+    const { signal, end } = childSignal(undefined);
     // Pass on the abort reason, so that after a timeout the next request starts with another node.
     void Promise.allSettled(calls.map((call) => call.result)).then(() => end(this.#abortReason));
     try {
@@ -313,7 +313,7 @@ export class SendQueue {
           flight.noop = await this.#sign({ chain_id, genesis, nonce, messages: [{ type: 'noop' }] }, abandoned);
           if (!flight.noop) return; // all calls have ended
         } catch (e) {
-          flight.signingError = because('it was not signed', e);
+          flight.signingError = wrapError('the no-op was not signed', e);
         }
       }
       refusal ??= flight.signingError;

@@ -38,7 +38,7 @@ export class Signers {
   ) {}
 
   /** The latest rotation. If there is none, it is a placeholder with the genesis key and zeros in all other fields. */
-  get newest(): Rotation {
+  get latest(): Rotation {
     return (
       this.rotations.at(-1) ?? {
         public_key: this.trust.processor,
@@ -67,21 +67,21 @@ export class Signers {
     if (common === offered.length) return this;
     let other = new Signers(this.trust, this.rotations.slice(0, common));
     for (const r of offered.slice(common)) other = await other.#append(r);
-    if (common === this.rotations.length || other.newest.serial > this.newest.serial) return other;
-    check(other.newest.serial < this.newest.serial, 'found conflicting lists of processor keys: a key may have leaked');
+    if (common === this.rotations.length || other.latest.serial > this.latest.serial) return other;
+    check(other.latest.serial < this.latest.serial, 'found conflicting lists of processor keys: a key may have leaked');
     return this;
   }
 
   async #append(r: Rotation): Promise<Signers> {
-    const { newest, trust } = this;
+    const { latest, trust } = this;
     const own = withoutAcceptance(r);
-    const step = BigInt(r.serial) - BigInt(newest.serial);
-    const by = step === 0n ? { quorum: 1, public_keys: [newest.public_key] } : trust.root;
+    const step = BigInt(r.serial) - BigInt(latest.serial);
+    const by = step === 0n ? { quorum: 1, public_keys: [latest.public_key] } : trust.root;
     const used = [trust.processor, ...trust.root.public_keys, ...this.rotations.map((x) => x.public_key)];
     const granters = new Set(r.signatures.map((s) => s.public_key));
     check(this.rotations.length < maxRotations - (step === 0n ? reservedForRoot : 0), 'too many rotations');
     check(!used.includes(r.public_key) && isSafeKey(r.public_key), 'a rotation uses a reused or unsafe key');
-    check(step >= 0n && step <= 2n ** 40n && r.from > newest.from, 'a rotation does not follow the one before it');
+    check(step >= 0n && step <= 2n ** 40n && r.from > latest.from, 'a rotation does not follow the previous rotation');
     check(
       by.quorum > 0 && granters.size >= by.quorum && granters.size === r.signatures.length,
       'a rotation lacks signatures',
@@ -94,7 +94,7 @@ export class Signers {
         'a rotation has an invalid grant',
       );
     }
-    const previous = unhex(digest([withoutAcceptance(newest), unhex(newest.acceptance)]));
+    const previous = unhex(digest([withoutAcceptance(latest), unhex(latest.acceptance)]));
     const accepted = join(['baton/rotation/v1\n', genesis, previous, own]);
     check(await verify(r.public_key, accepted, r.acceptance), 'the new key has not accepted its rotation');
     return new Signers(trust, [...this.rotations, r]);

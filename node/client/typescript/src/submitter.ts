@@ -1,8 +1,8 @@
 // Sends signed transactions in batches, and verifies their receipts.
 import { type Encoded, type Outcome, batchesOf, encode, post } from './batch.js';
 import { UnconfirmedReceiptError, check, hasCode, outcomeOf, verifying } from './errors.js';
-import { Gatherer } from './gatherer.js';
-import { within } from './http.js';
+import { Batcher } from './batcher.js';
+import { withTimeout } from './http.js';
 import { parse } from './json.js';
 import { type Nodes, failed } from './nodes.js';
 import { Shared } from './shared.js';
@@ -13,7 +13,7 @@ import type { Verifier } from './verifier.js';
 export class Submitter {
   readonly #nodes: Nodes;
   readonly #verifier: Verifier;
-  readonly #gathererOf = memoize((node: string) => new Gatherer(this.#nodes, node));
+  readonly #batcherFor = memoize((node: string) => new Batcher(this.#nodes, node));
   /** Block fetches in flight, keyed by the height and block hash of the receipts that are waiting for them. */
   readonly #blockReads = new Map<string, Shared<Block>>();
 
@@ -44,17 +44,17 @@ export class Submitter {
   ): Promise<Outcome<A>[]> {
     const outcomes: Outcome<A>[] = [];
     for (const batch of batchesOf(transactions.map(encode))) {
-      const asked = new Set<string>();
-      const ask = async (node: string, signal: AbortSignal, indexes: number[]) => {
+      const attempted = new Set<string>();
+      const send = async (node: string, signal: AbortSignal, indexes: number[]) => {
         // Send a retry on its own, in case another call's transaction made the shared request fail.
-        const shared = batch.length === 1 && !asked.has(node);
-        asked.add(node);
-        if (shared) return [await this.#gathererOf(node).send(batch[0], signal)];
+        const shared = batch.length === 1 && !attempted.has(node);
+        attempted.add(node);
+        if (shared) return [await this.#batcherFor(node).send(batch[0], signal)];
         return this.#post(node, signal, indexes.map((i) => batch[i]));
       };
-      const agreed = await within(signal, batchMs, (signal) =>
+      const agreed = await withTimeout(signal, batchMs, (signal) =>
         this.#nodes.agreeOnEach<Receipt<A>>(
-          { transactions: batch.map(({ tx }) => tx), ask, key: receiptKey, refuted: () => true },
+          { transactions: batch.map(({ tx }) => tx), send, key: receiptKey, refuted: () => true },
           signal,
         ),
       );

@@ -29,7 +29,7 @@ export type EventOf<A extends Application, T extends keyof A['events'] = keyof A
 }[T];
 
 /** Where an event occurred: the height and time of its block, and the hash and index of its transaction. */
-export interface EventPlace {
+export interface EventLocation {
   height: number;
   time: number;
   tx: string;

@@ -10,10 +10,10 @@ import { type Rotation, Signers } from './signers.js';
 import type { Account, Block, MapEntry, MapKey, StateEntry, Trust } from './types.js';
 
 /** If the key list is older than this, it is refreshed before a block is verified. */
-const keysEveryMs = 60_000;
+const keyRefreshMs = 60_000;
 const maxBlockChars = 128 << 20;
 
-export type NewestEvents = { at: number; atHash: string; height: number; hash: string };
+export type LatestEvents = { at: number; atHash: string; height: number; hash: string };
 
 export class Verifier {
   readonly #nodes: Nodes;
@@ -31,7 +31,7 @@ export class Verifier {
     if (!this.#signers) {
       const [trust] = await this.#nodes.agree<Trust>(
         {
-          ask: async (node, signal) => {
+          send: async (node, signal) => {
             const [status, keys] = await Promise.all([
               this.#nodes.getJSON(`${node}/v1/status`, signal),
               this.#nodes.getJSON(`${node}/v1/keys`, signal),
@@ -65,7 +65,7 @@ export class Verifier {
     return this.#prove(
       `/v1/maps/${encodeURIComponent(map)}?proof=1&key=${encodeURIComponent(text)}`,
       async (shown) => {
-        const signers = await this.#learn(shown.proof.schema.rotations ?? []);
+        const signers = await this.#updateStats(shown.proof.schema.rotations ?? []);
         return [await verifyMapEntry<V>(map, text, shown, signers), signers];
       },
       signal,
@@ -73,7 +73,7 @@ export class Verifier {
   }
 
   /** Returns the height and hash of the latest events, as of the block at height `at`, whose hash is `atHash`. */
-  async newestEvents(signal: AbortSignal): Promise<NewestEvents> {
+  async latestEvents(signal: AbortSignal): Promise<LatestEvents> {
     const { value, height: at, block_hash: atHash } = await this.state(utf8('e/'), signal);
     if (!value) return { at, atHash, height: 0, hash: zeroHash };
     const r = new Reader(value);
@@ -90,7 +90,7 @@ export class Verifier {
     return this.#prove(
       `${path}?proof=1`,
       async (shown) => {
-        const signers = await this.#learn(shown.proof.rotations ?? []);
+        const signers = await this.#updateStats(shown.proof.rotations ?? []);
         const entry = await verifyProof(key, shown.proof, signers);
         matches(shown, entry);
         return [entry, signers];
@@ -113,14 +113,14 @@ export class Verifier {
     for (;;) {
       const proven = await this.#nodes.agree(
         {
-          ask: async (node, signal) => {
+          send: async (node, signal) => {
             const known = this.#height;
             const shown = await this.#nodes.getJSON(`${node}${path}`, signal);
             return verifying(node, async () => {
               const [entry, signers] = await verify(shown);
               check(
                 entry.height >= known,
-                `it returned the state of block ${entry.height}, but the chain has reached block ${known}`,
+                `the node returned the state of block ${entry.height}, but the chain has reached block ${known}`,
               );
               return { entry, signer: signers.at(entry.height) };
             });
@@ -130,37 +130,37 @@ export class Verifier {
       );
       // One witness may have revealed that another witness's proof is signed by a replaced key.
       const valid = proven.filter((p) => p.signer === this.#signers!.at(p.entry.height));
-      const newest = valid.map((p) => p.entry).sort((a, b) => (a.height < b.height ? 1 : -1))[0];
+      const latest = valid.map((p) => p.entry).sort((a, b) => (a.height < b.height ? 1 : -1))[0];
       if (valid.length === proven.length) {
         this.#keysReadAt = performance.now();
-        if (newest.height > this.#height) this.#height = newest.height;
-        return newest;
+        if (latest.height > this.#height) this.#height = latest.height;
+        return latest;
       }
     }
   }
 
-  async #learn(rotations: Rotation[]): Promise<Signers> {
+  async #updateStats(rotations: Rotation[]): Promise<Signers> {
     for (;;) {
       const before = this.#signers!;
       const merged = await before.merge(rotations);
       if (this.#signers !== before) continue; // another response updated the list first
-      if (merged !== before) this.#height = merged.newest.from; // the old key may have signed any height
+      if (merged !== before) this.#height = merged.latest.from; // the old key may have signed any height
       return (this.#signers = merged);
     }
   }
 
   async block(height: number, signal: AbortSignal): Promise<Block> {
-    if (performance.now() - this.#keysReadAt > keysEveryMs) await this.newestEvents(signal);
+    if (performance.now() - this.#keysReadAt > keyRefreshMs) await this.latestEvents(signal);
     const [block] = await this.#nodes.agree(
       {
         single: true,
         history: true,
-        ask: async (node, signal) => {
+        send: async (node, signal) => {
           const shown: Block = await this.#nodes.getJSON(`${node}/v1/blocks/${height}`, signal, maxBlockChars);
           // The key may have been rotated, so refresh the key list.
-          if (height > 0 && shown?.signer !== this.#signers!.at(height)) await this.newestEvents(signal);
+          if (height > 0 && shown?.signer !== this.#signers!.at(height)) await this.latestEvents(signal);
           await verifying(node, () => {
-            check(shown.height === height, 'it returned a different block');
+            check(shown.height === height, `the node returned block ${shown.height} instead of block ${height}`);
             return verifyBlock(shown, this.#signers!);
           });
           return shown;

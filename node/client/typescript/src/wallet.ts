@@ -31,8 +31,8 @@ export async function walletSigner(provider: EthereumProvider, address?: string)
     address: own,
     publicKey: own.slice(2).padStart(64, '0'),
     async sign(message) {
-      const answer = await provider.request({ method: 'personal_sign', params: [`0x${hex(message)}`, own] });
-      const signature = unhex(String(answer).slice(2).toLowerCase(), 65);
+      const reply = await provider.request({ method: 'personal_sign', params: [`0x${hex(message)}`, own] });
+      const signature = unhex(String(reply).slice(2).toLowerCase(), 65);
       if (signature[64] % 27 === 1) signature[32] |= 0x80; // EIP-2098 stores the parity in the top bit of s
       return hex(signature.subarray(0, 64));
     },

@@ -1,9 +1,10 @@
-// Tests the client's timing in virtual time, against simulated nodes. node/internal/sim tests the Go client against full nodes.
+// Tests the client's timing in virtual time, against simulated nodes. node/internal/sim tests the Go client
+// against full nodes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ApiError } from '../dist/errors.js';
 import { EventStream } from '../dist/events.js';
-import { within } from '../dist/http.js';
+import { withTimeout } from '../dist/http.js';
 import { Nodes } from '../dist/nodes.js';
 
 const urls = [1, 2, 3, 4, 5].map((i) => `http://node${i}`);
@@ -45,8 +46,8 @@ class User {
   /** Submits a transaction, and returns how long that took. */
   async submit() {
     const began = performance.now();
-    const ask = (node) => (this.asked.push(node), this.answer(node));
-    await this.nodes.agree({ transaction: {}, ask }, forever);
+    const send = (node) => (this.asked.push(node), this.answer(node));
+    await this.nodes.agree({ transaction: {}, send }, forever);
     return performance.now() - began;
   }
 
@@ -185,7 +186,7 @@ for (const [name, slowInARow, fastBetween, waitMs] of [
 test('history reads fail over quickly after a slow period', (t) =>
   inVirtualTime(t, async () => {
     const nodes = new Nodes({ nodes: urls });
-    const search = (ask) => nodes.agree({ history: true, ask }, forever);
+    const search = (send) => nodes.agree({ history: true, send }, forever);
     for (const ms of [1000, 5]) {
       for (let i = 0; i < 11; i++) await search(() => sleep(ms)).then(() => sleep(100));
     }
@@ -200,20 +201,20 @@ test('a node that is slow once outlasts the quick refusals of nodes without the 
     const nodes = new Nodes({ nodes: urls });
     const noIndex = () => sleep(2).then(() => Promise.reject(new ApiError(404, 'no_index', 'no index')));
     for (const ms of [2, 1000, 2]) {
-      const ask = (node) => (node === urls[0] ? sleep(ms).then(() => 'found') : noIndex());
-      assert.deepEqual(await nodes.agree({ single: true, history: true, ask }, forever), ['found']);
+      const send = (node) => (node === urls[0] ? sleep(ms).then(() => 'found') : noIndex());
+      assert.deepEqual(await nodes.agree({ single: true, history: true, send }, forever), ['found']);
     }
   }));
 
 test('a timeout moves a node to the end, and a cancellation does not', (t) =>
   inVirtualTime(t, async () => {
     const nodes = new Nodes({ nodes: urls });
-    const question = { single: true, ask: () => never };
+    const question = { single: true, send: () => never };
     const caller = new AbortController();
     setTimeout(() => caller.abort(), 1);
     await assert.rejects(nodes.agree(question, caller.signal));
     assert.equal(nodes.order[0], urls[0]);
-    await assert.rejects(within(undefined, 1, (signal) => nodes.agree(question, signal)));
+    await assert.rejects(withTimeout(undefined, 1, (signal) => nodes.agree(question, signal)));
     assert.equal(nodes.order[0], urls[1]);
   }));
 
@@ -317,8 +318,8 @@ for (const [liars, outcome] of [
       t.mock.method(globalThis, 'fetch', async (url) =>
         urls.slice(0, liars).includes(new URL(url).origin) ? replaced() : new Response('retry: 1000\n\n'),
       );
-      const verifier = { newestEvents: async () => ({ at: 5, atHash: 'ab'.repeat(32), height: 0, hash: '' }) };
-      const ended = await within(undefined, 600_000, (signal) =>
+      const verifier = { latestEvents: async () => ({ at: 5, atHash: 'ab'.repeat(32), height: 0, hash: '' }) };
+      const ended = await withTimeout(undefined, 600_000, (signal) =>
         new EventStream(new Nodes({ nodes: urls }), verifier, { signal }).run().next(),
       ).catch((e) => e);
       assert.equal(ended.name, outcome);

@@ -25,7 +25,7 @@ for (const { name, map, key, valid, response } of entries) {
   test(`map proofs: ${name}`, async (t) => {
     t.mock.method(globalThis, 'fetch', async () => new Response(stringify(response)));
     const caught = new AbortController();
-    const client = new Client({ nodes: ['http://a'], witnesses: 1, trust, onLie: () => caught.abort() });
+    const client = new Client({ nodes: ['http://a'], witnesses: 1, trust, onInvalidResponse: () => caught.abort() });
     const result = client.mapEntry(map, key, { signal: caught.signal });
     if (valid) assert.deepEqual((await result).value, response.value);
     else await assert.rejects(result);

@@ -72,7 +72,7 @@ class Model {
   }
 
   submitter() {
-    return new Submitter(new Nodes({ nodes: urls, hedgeMs: 60_000, onLie() {} }), {
+    return new Submitter(new Nodes({ nodes: urls, hedgeMs: 60_000, onInvalidResponse() {} }), {
       trust: async () => chain,
       account: async () => ({ nonce: this.executed.length }),
       block: async (height) => (this.blockReads++, this.blocks[height]),

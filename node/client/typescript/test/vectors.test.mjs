@@ -77,7 +77,7 @@ for (const webCrypto of [true, false]) {
         const before = await new Signers(trust).merge(known);
         assert.equal(
           await before.merge(offered).then(
-            (s) => s.newest.public_key,
+            (s) => s.latest.public_key,
             () => '',
           ),
           latest,
@@ -126,7 +126,8 @@ test('a proof by a replaced key is refused, although it comes first and shows no
   t.mock.method(globalThis, 'fetch', async (url) => new Response(url.includes('thief') ? response('one asset') : honest));
   const liars = [];
   const nodes = ['http://thief', 'http://a', 'http://b'];
-  await new Client({ nodes, trust, onLie: (lie) => liars.push(lie.node) }).account(JSON.parse(honest).public_key);
+  const onInvalidResponse = (error) => liars.push(error.node);
+  await new Client({ nodes, trust, onInvalidResponse }).account(JSON.parse(honest).public_key);
   assert.deepEqual(liars, ['http://thief']);
 });
 

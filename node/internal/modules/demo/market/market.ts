@@ -10,7 +10,12 @@ const name = new URLSearchParams(location.search).get('as') ?? 'ann';
 const { nodes, trust, bridge, bank } = await (await fetch('chain.json')).json();
 // Disable the timeout, so that a purchase stays pending until its outcome is known. After a timeout error, the user
 // might buy a second time.
-const shop = connect({ nodes, trust, timeoutMs: Infinity, onLie: (lie) => log(`Invalid response from ${lie.message}`) });
+const shop = connect({
+  nodes,
+  trust,
+  timeoutMs: Infinity,
+  onInvalidResponse: (error) => log(`Invalid response from ${error.message}`),
+});
 const me = shop.sender(await storedKey(name));
 showNodes(shop, nodes);
 offerWallet(shop, bridge);

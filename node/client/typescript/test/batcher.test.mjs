@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { RejectedError, UnknownOutcomeError } from '../dist/errors.js';
-import { directRequests, maxProbes } from '../dist/gatherer.js';
+import { directRequests, maxProbes } from '../dist/batcher.js';
 import { generateKey, transactionHash } from '../dist/index.js';
 import { Nodes } from '../dist/nodes.js';
 import { SendQueue } from '../dist/sendqueue.js';

@@ -1,10 +1,10 @@
-// Combines the transactions of concurrent calls into batches, like gatherer.go in the Go client.
+// Combines the transactions of concurrent calls into batches, like batcher.go in the Go client.
 //
 // Only the request is shared. Each call still chooses its nodes, counts its own attempts and witnesses, and receives
-// the response to its own transaction. The gatherer never repeats a request that may have reached the node's pool, so
+// the response to its own transaction. The batcher never repeats a request that may have reached the node's pool, so
 // a call knows about every copy of its transaction, as T7 in raftify/PROTOCOL.md requires.
 import { type Encoded, type Outcome, batchesOf, getReceipt, post } from './batch.js';
-import { child, pause } from './http.js';
+import { childSignal, pause } from './http.js';
 import { type Nodes, failed } from './nodes.js';
 import { Shared } from './shared.js';
 
@@ -14,7 +14,7 @@ export const directRequests = 8;
  * The longest that a transaction waits for a batch to fill. Waiting for an in-flight request to finish is not enough,
  * because the transactions in those requests may themselves be waiting for this one's nonce.
  */
-const gatherMs = 1;
+const lingerMs = 1;
 /**
  * The time after which the response to a batch counts as overdue. It is longer than a typical failover, during which
  * hundreds of receipt requests would only add to the load. It must not depend on the measured latency, because that
@@ -43,7 +43,7 @@ interface SentBatch {
 }
 
 /** Sends the transactions of individual calls to one node, and batches them under load. */
-export class Gatherer {
+export class Batcher {
   readonly #nodes: Nodes;
   readonly #node: string;
   #openRequests = 0;
@@ -60,7 +60,7 @@ export class Gatherer {
     return new Promise((resolve) => {
       this.#waiting.push({ ...encoded, signal, resolve });
       if (this.#openRequests < directRequests) this.#flush();
-      else this.#timer ??= setTimeout(() => this.#flush(), gatherMs);
+      else this.#timer ??= setTimeout(() => this.#flush(), lingerMs);
     });
   }
 
@@ -101,7 +101,7 @@ export class Gatherer {
    * second copy.
    */
   async #outcomeIn(sent: SentBatch, index: number, member: Member): Promise<Outcome> {
-    const { signal, end } = child(member.signal);
+    const { signal, end } = childSignal(member.signal);
     const isProbe = index % Math.ceil(sent.length / maxProbes) === 0;
     try {
       const response = sent.request.join(signal).then((outcomes) => outcomes?.[index] ?? this.#postAlone(member));
