@@ -98,7 +98,7 @@ ifneq ($(SWITCHES),)
 endif
 	$(CHAOS) --baton bin/baton$(if $(SWITCHES),-faults) --duration $(DURATION) $(CHAOSFLAGS)
 
-bench: bench-build ## compare throughput and latency with hashicorp/raft and CometBFT, and write bin/latency.svg
+bench: bench-build ## compare throughput and latency with PostgreSQL, hashicorp/raft and CometBFT (chart: bin/latency.svg)
 	bin/bench --baton bin/baton --chart bin/latency.svg $(BENCHFLAGS)
 
 DIST ?= dist
@@ -194,6 +194,21 @@ bench-backup: ## measure the cost of backup and restore at two chain lengths
 bench-failover bench-sync bench-backup: bench-build
 	bin/bench $(@:bench-%=%) --baton bin/baton $(BENCHFLAGS)
 
+bench-shop: bench-build ## compare purchases in the example shop with transfers
+	$(GO) build -o bin/shop ./cmd/example
+	bin/bench shop --baton bin/baton --shop bin/shop $(BENCHFLAGS)
+
+AGE ?= 1000000
+AGED = bin/aged-$(AGE)
+bench-aged: bench-build $(AGED) ## compare a fresh cluster with one that has AGE=1000000 blocks and accounts (kept in bin/)
+	bin/bench aged --baton bin/baton --cluster $(AGED)/cluster --key $(AGED)/key.json --accounts $(AGE) $(BENCHFLAGS)
+
+$(AGED): | build
+	rm -rf $@.tmp && mkdir $@.tmp
+	bin/baton key new --out $@.tmp/key.json
+	$(GO) run ./node/internal/sim/aged/agechain --key $@.tmp/key.json --blocks $(AGE) --accounts $(AGE) --out $@.tmp/cluster
+	mv $@.tmp $@
+
 bench-upgrade: build ## measure downtime during an application upgrade
 	bin/baton demo --upgrade=20 --clients 64 $(BENCHFLAGS)
 
@@ -275,7 +290,7 @@ part-evm:
 	@cd node/internal/modules/bridge/evmtest && $(GOTEST) -count=1 ./...
 
 part-validator:
-	@scripts/setup.sh systemd
+	@scripts/setup.sh systemd postgres
 	@cd cmd/validator && $(GOTEST) -count=1 ./...
 	@cd scripts/bench && $(GOTEST) -count=1 .
 

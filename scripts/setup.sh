@@ -10,6 +10,9 @@ quint=false
 # need PROGRAM [PACKAGE]
 need() { command -v "$1" >/dev/null || missing+=("${2:-$1}"); }
 
+# Debian keeps the server's programs out of PATH.
+need_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql); }
+
 for group; do
 	case $group in
 	race) # the race detector needs cgo
@@ -23,7 +26,7 @@ for group; do
 		need nginx nginx-light
 		need psql postgresql-client
 		need systemd-analyze systemd
-		compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql)
+		need_postgres
 		;;
 	lab)
 		need mmdebstrap
@@ -35,6 +38,7 @@ for group; do
 		need ip iproute2
 		;;
 	ansible) need ansible-playbook ansible-core && need ansible-lint ;;
+	postgres) need_postgres ;;
 	systemd) need systemd-analyze systemd ;;
 	npm)
 		need node nodejs

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -28,6 +29,22 @@ type options struct {
 	warm, measure time.Duration
 	profile       time.Duration
 	fsyncs        bool
+	cooldown      time.Duration // the longest wait for a system's background work after each measurement
+}
+
+const defaultMeasure = 2500 * time.Millisecond
+
+// addFlags adds the flags of the throughput benchmarks, with the given defaults for --clients and --measure.
+func (o *options) addFlags(fs *flag.FlagSet, clients string, measure time.Duration) {
+	fs.IntVar(&o.rounds, "rounds", 3, "number of rounds; the report shows their medians")
+	fs.DurationVar(&o.measure, "measure", measure, "duration of one measurement")
+	fs.DurationVar(&o.warm, "warm", 700*time.Millisecond, "warm-up before each measurement")
+	fs.StringVar(&o.json, "json", "", "also write all results to this file as JSON")
+	fs.StringVar(&o.clients, "clients", clients,
+		"comma-separated numbers of clients; 24x64 means 24 clients that send batches of 64 transactions, "+
+			"and 48x1x64 means 48 clients that send one transaction with 64 transfers at a time")
+	fs.DurationVar(&o.profile, "profile", 5*time.Second,
+		"duration of baton's CPU profile for each load of at least 512 transfers, in whole seconds; 0 disables it")
 }
 
 // report contains all measurements of a run.
@@ -53,7 +70,8 @@ type report struct {
 	Problems []string `json:"wrong"`
 }
 
-func bench(ctx context.Context, bed *testbed, o options) error {
+// bench calls start to start the systems, and then compares the first system with the others.
+func bench(ctx context.Context, bed *testbed, o options, start func() error) error {
 	var shapes []load.Shape
 	for text := range strings.SplitSeq(o.clients, ",") {
 		shape, err := load.ParseShape(text)
@@ -65,9 +83,10 @@ func bench(ctx context.Context, bed *testbed, o options) error {
 	if o.rounds < 1 || o.measure <= 0 {
 		return errors.New("--rounds and --measure must be above 0")
 	}
-	if err := bed.startAll(ctx, peerRaft, peerComet); err != nil {
+	if err := start(); err != nil {
 		return err
 	}
+	syscall.Sync() // otherwise the kernel writes back the new data directories during the first round
 	systems := bed.systems
 	gen, err := startLoad(bed.launcher)
 	if err != nil {
@@ -90,12 +109,12 @@ func bench(ctx context.Context, bed *testbed, o options) error {
 	}
 	for _, s := range systems {
 		s.signalComet(syscall.SIGCONT)
-		if err := s.check(ctx, s.nonces); err != nil {
+		if err := errors.Join(s.check(ctx, s.nonces), s.checkBalances(ctx)); err != nil {
 			r.Problems = append(r.Problems, err.Error())
 		}
 	}
 	if o.fsyncs {
-		if err := r.countFsyncs(ctx, o, bed, shapes); err != nil {
+		if err := r.countFsyncs(ctx, o, bed, shapes, start); err != nil {
 			r.Problems = append(r.Problems, "count fsyncs: "+err.Error())
 		}
 	}
@@ -165,10 +184,11 @@ func (r *report) measure(ctx context.Context, o options, dir string, systems []*
 
 // countFsyncs starts new clusters and runs one more round, in which it counts fsyncs. It needs its own clusters because
 // counting slows the nodes down, and cannot be enabled in a running process.
-func (r *report) countFsyncs(ctx context.Context, o options, bed *testbed, shapes []load.Shape) error {
+func (r *report) countFsyncs(ctx context.Context, o options, bed *testbed, shapes []load.Shape, start func() error,
+) error {
 	bed.stopSystems()
 	bed.countFsyncs = true
-	if err := bed.startAll(ctx, peerRaft, peerComet); err != nil {
+	if err := start(); err != nil {
 		return err
 	}
 	gen, err := startLoad(bed.launcher)
@@ -204,7 +224,7 @@ func settle(systems []*system, gen *generator) error {
 		fmt.Fprintf(os.Stderr, "\r%s, load before the first round        ", s.name)
 		s.signalComet(syscall.SIGCONT)
 		if _, err := gen.run(s, load.Window{
-			System: s.name, ChainID: chainID, Addrs: s.addrs(), Measure: duration,
+			Addrs: s.addrs(), Measure: duration,
 			Shape: load.Shape{Clients: clients, List: 1, Transfers: 1},
 		}); err != nil {
 			return err
@@ -256,7 +276,7 @@ func (r *report) window(ctx context.Context, o options, s *system, n load.Shape,
 	// List the leader first, so that per-node results are comparable between rounds even if the leader changes.
 	k := first.leader.Index
 	w := load.Window{
-		System: s.name, ChainID: chainID, Shape: n, Spread: n.Clients == 1, Warm: o.warm, Measure: o.measure,
+		Shape: n, Spread: n.Clients == 1, Warm: o.warm, Measure: o.measure,
 		Addrs: slices.Concat(s.addrs()[k:], s.addrs()[:k]), PIDs: slices.Concat(first.pids[k:], first.pids[:k]),
 	}
 	had := sum(s.nonces)
@@ -279,7 +299,24 @@ func (r *report) window(ctx context.Context, o options, s *system, n load.Shape,
 	if last.height > first.height {
 		res.PerBlock = float64(sum(res.Nonces)-had) * float64(n.Transfers) / float64(last.height-first.height)
 	}
-	return res, nil
+	return res, awaitIdle(last.pids, o.cooldown)
+}
+
+// awaitIdle waits until the processes are nearly idle, but no longer than limit.
+func awaitIdle(pids []int, limit time.Duration) error {
+	const idleCores = 0.2
+	for deadline := time.Now().Add(limit); time.Now().Before(deadline); {
+		before, err := proc.Read(pids)
+		if err != nil {
+			return err
+		}
+		time.Sleep(300 * time.Millisecond)
+		after, err := proc.Read(pids)
+		if err != nil || sum(after.Since(before).PIDs) < idleCores {
+			return err
+		}
+	}
+	return nil
 }
 
 // generator is a handle to the child process that generates the load.
@@ -314,13 +351,21 @@ func startLoad(l *launch.Launcher) (*generator, error) {
 	return &generator{p: p, in: in, out: json.NewDecoder(r)}, nil
 }
 
+// run sends the workload of s for one window, and records the nonces and balances that s must have afterwards.
 func (g *generator) run(s *system, w load.Window) (*load.Result, error) {
+	w.System, w.ChainID, w.Workload = s.name, s.chainID, s.workload
 	if err := json.NewEncoder(g.in).Encode(w); err != nil {
 		return nil, fmt.Errorf("load generator: %w", err)
 	}
 	var r load.Result
 	if err := g.out.Decode(&r); err != nil {
 		return nil, fmt.Errorf("load generator: %w", err)
+	}
+	for account, txs := range r.Nonces {
+		if account < len(s.nonces) {
+			txs -= s.nonces[account]
+		}
+		w.AddChanges(&s.balanceChanges, account, int64(txs))
 	}
 	s.nonces = r.Nonces
 	return &r, nil

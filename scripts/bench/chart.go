@@ -27,10 +27,17 @@ var chartColors = []color.RGBA{
 	{R: 0xd5, G: 0x5e, B: 0x00, A: 0xff},
 	{R: 0x00, G: 0x9e, B: 0x73, A: 0xff},
 	{R: 0xcc, G: 0x79, B: 0xa7, A: 0xff},
+	{R: 0xe6, G: 0x9f, B: 0x00, A: 0xff},
+	{R: 0x56, G: 0xb4, B: 0xe9, A: 0xff},
 }
 
 // chartNames are the legend entries of the peers.
-var chartNames = map[string]string{peerRaft: "ledger on hashicorp/raft", peerComet: "ledger on CometBFT"}
+var chartNames = map[string]string{
+	peerRaft:          "ledger on hashicorp/raft",
+	peerComet:         "ledger on CometBFT",
+	peerPostgres:      "ledger on PostgreSQL, a commit per request",
+	peerPostgresBatch: "ledger on PostgreSQL, batching front end",
+}
 
 // writeChart draws the median latency against the throughput of each system, on logarithmic axes. A line connects the
 // loads with one transfer per request. Each other load is a separate point.

@@ -1,12 +1,15 @@
 // Command bench compares baton with other systems on the same machine, in the same run.
 //
-// By default it measures throughput, latency and CPU time per transfer, for three nodes of baton and two peers (see
+// By default it measures throughput, latency and CPU time per transfer, for three nodes of baton and its peers (see
 // package baseline):
 //
 //   - "peer" is a small ledger on hashicorp/raft and raft-wal. Every node verifies every signature, in batches and with
 //     baton's code. Unlike baton, it does not hash its state, sign blocks or encrypt the traffic between nodes.
 //   - "cometbft" is the same ledger on four CometBFT validators. Idle validators use CPU time, so they are paused with
 //     SIGSTOP while another system is measured.
+//   - "postgres" is the same ledger on a PostgreSQL primary and two standbys with quorum commit, with one database
+//     transaction per request. bench starts the servers itself, or skips them if PostgreSQL is not installed.
+//   - "postgres-batch" differs only in that each front end combines concurrent requests into one database transaction.
 //
 // All systems run as real processes on loopback and fsync to the same disk. They share baton's HTTP server and receive
 // the same signed transactions, from a load generator in a separate process. Each round measures every system in turn.
@@ -20,10 +23,16 @@
 // waking threads costs more than the work itself. CPU profiles and fsync counts come from extra rounds, because
 // collecting them slows the nodes down.
 //
-// Finally, bench checks on every node that each account's nonce equals its number of acknowledged transactions. It
+// Finally, bench checks on every node that each account's nonce and balance match the acknowledged transactions. It
 // exits with status 1 if a request failed, a transaction was lost or a node exited, but never for low performance.
 //
 // # Other measurements
+//
+// `bench shop` compares purchases in the example shop with transfers in the built-in ledger. Each purchase takes one
+// unit from the first of 4,096 indexed offers, pays the seller and a fee, and emits an event.
+//
+// `bench aged` compares a copy of a three-node cluster from node/internal/sim/aged/agechain with a fresh cluster. The
+// fresh cluster receives the default load, whereas each transfer in the aged cluster pays a random old account.
 //
 // `bench failover` injects faults into clusters of baton and etcd that run at half of their peak load, and reports the
 // longest time that any client waited for a write. Both systems use the same timing and their own client library.

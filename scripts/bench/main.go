@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
-	"time"
 
 	"github.com/baton-ha/baton/node/bench/internal/baseline"
 	"github.com/baton-ha/baton/node/bench/internal/load"
@@ -39,6 +38,12 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 			return runSync(ctx, bed, args[1:])
 		case "backup":
 			return runBackup(ctx, bed, args[1:])
+		case "shop":
+			return runShop(ctx, bed, args[1:])
+		case "aged":
+			return runAged(ctx, bed, args[1:])
+		case peerPostgres, peerPostgresBatch:
+			return runPeer(ctx, baseline.RunPostgres, args[1:])
 		case peerRaft:
 			return runPeer(ctx, baseline.Run, args[1:])
 		case peerComet:
@@ -49,22 +54,20 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 	}
 	var o options
 	fs := bed.comparisonFlags("bench", 17400)
-	fs.IntVar(&o.rounds, "rounds", 3, "number of rounds; the report shows their medians")
-	fs.DurationVar(&o.measure, "measure", 2500*time.Millisecond, "duration of one measurement")
-	fs.DurationVar(&o.warm, "warm", 700*time.Millisecond, "warm-up before each measurement")
-	fs.StringVar(&o.json, "json", "", "also write all results to this file as JSON")
+	o.addFlags(fs, "1,8,64,512,24x64,48x1x64", defaultMeasure)
 	fs.StringVar(&o.chart, "chart", "", "also write a chart of latency against throughput to this SVG file")
-	fs.StringVar(&o.clients, "clients", "1,8,64,512,24x64,48x1x64",
-		"comma-separated numbers of clients; 24x64 means 24 clients that send batches of 64 transactions, "+
-			"and 48x1x64 means 48 clients that send one transaction with 64 transfers at a time")
-	fs.DurationVar(&o.profile, "profile", 5*time.Second,
-		"duration of baton's CPU profile for each load of at least 512 transactions, in whole seconds; 0 disables it")
 	fs.BoolVar(&o.fsyncs, "fsyncs", true, "count fsyncs in an extra round, on new clusters")
 	fs.DurationVar(&bed.slowFsync, "slow-fsync", 0, "delay every fsync by this long, to simulate a slower disk")
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
-	return bench(ctx, bed, o)
+	peers := []string{peerRaft, peerComet}
+	if _, err := baseline.FindPostgres(); err == nil {
+		peers = append(peers, peerPostgres, peerPostgresBatch)
+	} else if !bed.noPeer {
+		fmt.Fprintln(os.Stderr, "bench: measuring only the other systems, because", err)
+	}
+	return bench(ctx, bed, o, func() error { return bed.startAll(ctx, peers...) })
 }
 
 // The peers are the systems that baton is compared with. Each name is also the subcommand that runs a node of that
@@ -73,6 +76,9 @@ const (
 	peerRaft  = "peer"     // a ledger on hashicorp/raft
 	peerEtcd  = "etcd"     // an embedded etcd
 	peerComet = "cometbft" // the same ledger on CometBFT
+
+	peerPostgres      = "postgres"       // the same ledger on PostgreSQL, with a database transaction per request
+	peerPostgresBatch = "postgres-batch" // likewise, but concurrent requests share a database transaction
 )
 
 func runPeer(ctx context.Context, run func(context.Context, baseline.Config) error, args []string) error {

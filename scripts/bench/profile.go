@@ -20,7 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/launch"
 )
 
-// profiledFrom is the minimum number of transactions in flight for a load to be profiled.
+// profiledFrom is the minimum number of transfers in flight for a load to be profiled.
 const profiledFrom = 512
 
 // activity is a row in the CPU time breakdown. A function belongs to it if the function's name contains one of the
@@ -36,7 +36,10 @@ var uses = []activity{
 	{"garbage collection", []string{"runtime.gcBgMarkWorker", "runtime.gcAssistAlloc", "runtime.bgsweep"}},
 	{"signatures", []string{"block.(*Verifier)", "curve25519-voi"}},
 	{"journal", []string{"blockstore.(*journal)"}},
-	{"Pebble", []string{"cockroachdb/pebble", "baton/blockstore.", "execution.(*checkpointer)"}},
+	{"Pebble: flushes and compactions", []string{".(*DB).compact", ".(*DB).flush", "sstable.(*RawColumnWriter)"}},
+	{"state checkpoints and pruning", []string{"execution.(*checkpointer)"}},
+	{"Pebble: reads", []string{".(*DB).Get", "pebble/v2.(*Iterator)"}},
+	{"Pebble: other", []string{"cockroachdb/pebble", "baton/blockstore."}},
 	{"hashing and the state tree", []string{"sha256", "merkle."}},
 	{"decoding and execution", []string{"node/chain."}},
 	{"pool and waiting clients", []string{
@@ -66,7 +69,7 @@ type nodeTime struct {
 // from the ordinary rounds, which ran without a profiler.
 func (r *report) profileAll(ctx context.Context, o options, s *system, shapes []load.Shape, gen *generator) error {
 	for _, shape := range shapes {
-		if o.profile < time.Second || shape.Clients*shape.List < profiledFrom {
+		if o.profile < time.Second || shape.Clients*shape.PerRequest() < profiledFrom {
 			continue
 		}
 		fmt.Fprintf(os.Stderr, "\rprofile of %v clients        ", shape)
@@ -161,7 +164,7 @@ func useOf(functions string) string {
 	return ""
 }
 
-func printProfiles(out io.Writer, profiles []*cpuProfile) {
+func printProfiles(out io.Writer, system string, profiles []*cpuProfile) {
 	if len(profiles) == 0 {
 		return
 	}
@@ -173,7 +176,7 @@ func printProfiles(out io.Writer, profiles []*cpuProfile) {
 		}
 		fmt.Fprintln(w)
 	}
-	fmt.Fprint(w, "\nbaton's CPU us/tx\t")
+	fmt.Fprintf(w, "\nCPU us/tx of %s\t", system)
 	for _, p := range profiles {
 		fmt.Fprintf(w, "%v: leader\tfollower\t", p.Shape)
 	}

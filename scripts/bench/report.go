@@ -44,7 +44,7 @@ func (r *report) print(out io.Writer, shapes []load.Shape) {
 	for _, s := range r.Systems {
 		fmt.Fprintf(out, "the idle nodes of %s use %.3f cores\n", s, r.IdleCores[s])
 	}
-	fmt.Fprintf(out, "medians over the rounds; noise is (largest - smallest) / median; tx is one transfer\n\n")
+	fmt.Fprintf(out, "medians over the rounds; noise is (max - min) / median; tx is a transfer or purchase\n\n")
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(w,
 		"clients\tsystem\ttx/s\tnoise\tp50 ms\tp99 ms\tCPU us/tx\tleader\tfollower\tsleeps/tx\t"+
@@ -74,7 +74,8 @@ func (r *report) print(out io.Writer, shapes []load.Shape) {
 		}
 	}
 	if base := r.Systems[1:]; len(base) > 0 {
-		fmt.Fprintln(out, "\nbaton relative to each other system, as the median ratio [and the ratio in each round]:")
+		fmt.Fprintf(out, "\n%s relative to each other system, as the median ratio [and the ratio in each round]:\n",
+			r.Systems[0])
 	}
 	for _, s := range r.Systems[1:] {
 		for _, n := range shapes {
@@ -87,7 +88,7 @@ func (r *report) print(out io.Writer, shapes []load.Shape) {
 	if slices.Contains(r.Systems, peerComet) {
 		fmt.Fprintln(out, "cometbft's four validators take turns proposing; its \"leader\" column shows the first")
 	}
-	printProfiles(out, r.Profiles)
+	printProfiles(out, r.Systems[0], r.Profiles)
 	for _, problem := range r.Problems {
 		fmt.Fprintln(out, "ERROR:", problem)
 	}
@@ -141,7 +142,7 @@ func (r *report) printListGain(out io.Writer, lists load.Shape, shapes []load.Sh
 
 func (r *report) printRatios(out io.Writer, other string, n load.Shape) {
 	ratio := func(f func(*load.Result) float64) (float64, []float64) {
-		return ratios(r.runs("baton", n), r.runs(other, n), f)
+		return ratios(r.runs(r.Systems[0], n), r.runs(other, n), f)
 	}
 	tps, each := ratio(perSecond)
 	lat, eachLat := ratio(p50)

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/node/bench/internal/baseline"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/launch"
 )
 
@@ -19,9 +20,9 @@ const (
 	nodes        = 3
 	validators   = 4 // CometBFT needs four nodes to survive the loss of one
 	chainID      = "bench"
-	startBalance = 1_000_000_000
+	startBalance = 100_000_000
 	// startTimeout is how long a cluster may take to elect a leader.
-	startTimeout   = 30 * time.Second
+	startTimeout   = time.Minute
 	requestTimeout = 5 * time.Second
 )
 
@@ -32,6 +33,11 @@ type system struct {
 	hosts  []string    // the nodes' addresses; nil on loopback
 	nonces []uint64    // number of acknowledged transactions, by account
 	fsyncs proc.Fsyncs // used only with testbed.countFsyncs or slowFsync
+
+	chainID  string
+	workload load.Workload
+	// balanceChanges is the effect of the load generator's acknowledged transactions on each account's native balance.
+	balanceChanges [load.Accounts]int64
 
 	members []baseline.Member // the addresses of a peer's nodes; nil for baton
 }
@@ -146,4 +152,22 @@ func (s *system) check(ctx context.Context, nonces []uint64) error {
 		}
 	}
 	return s.Err()
+}
+
+// checkBalances verifies every funded account's balance on every node. Call it after check, which waits until the nodes
+// have executed all transactions.
+func (s *system) checkBalances(ctx context.Context) error {
+	for i, change := range s.balanceChanges {
+		path := "/v1/accounts/" + publicHex(i) + "?consistency=local"
+		for _, n := range s.Nodes {
+			var acc api.Account
+			if err := n.GetJSON(ctx, requestTimeout, path, &acc); err != nil {
+				return fmt.Errorf("%s, %s: %w", s.name, n.ID, err)
+			}
+			if got, want := acc.Balances[chain.NativeAsset], fmt.Sprint(startBalance+change); got != want {
+				return fmt.Errorf("%s, %s: account %d has balance %s, want %s", s.name, n.ID, i, got, want)
+			}
+		}
+	}
+	return nil
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -22,6 +23,10 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/launch"
 )
+
+// traversable is the mode of the directories above a peer's data. If we run as root, PostgreSQL runs as another user,
+// who must be able to pass through them.
+const traversable = 0o711
 
 // testbed owns a benchmark's data directory, clusters and other processes.
 type testbed struct {
@@ -65,9 +70,12 @@ func (t *testbed) open(fs *flag.FlagSet, args []string) (err error) {
 	}
 	t.launcher = launch.New()
 	if t.temporary = t.dir == ""; t.temporary {
-		t.dir, err = os.MkdirTemp("", "baton-bench-")
+		if t.dir, err = os.MkdirTemp("", "baton-bench-"); err != nil {
+			return err
+		}
+		return os.Chmod(t.dir, traversable)
 	}
-	return err
+	return os.MkdirAll(t.dir, traversable)
 }
 
 // close stops all clusters. It deletes the data directory if it is temporary, unless the run failed or --keep was
@@ -116,7 +124,7 @@ func (t *testbed) nodes() int { return cmp.Or(t.size, nodes) }
 
 // add registers a new system that has no nodes yet, and returns it with the first port that it may use.
 func (t *testbed) add(name string) (*system, int) {
-	s := &system{Cluster: launch.NewCluster(), name: name}
+	s := &system{Cluster: launch.NewCluster(), name: name, chainID: chainID}
 	t.systems = append(t.systems, s)
 	return s, t.basePort + (len(t.systems)-1)*max(t.nodes(), validators)*launch.PortStep
 }
@@ -221,11 +229,14 @@ func (t *testbed) startPeer(ctx context.Context, name string) error {
 		s.Add(file, "http://"+m.API, self, name, file)
 	}
 	genesis := filepath.Join(t.path("baton"), "genesis.json")
+	password := rand.Text()
 	for _, n := range s.Nodes {
 		text, err := json.Marshal(baseline.Config{
 			ID: n.ID, DataDir: n.Data, Genesis: genesis, Members: s.members, Timing: t.etcdTiming,
+			Password: password, Batch: name == peerPostgresBatch,
 		})
-		if err := errors.Join(err, os.MkdirAll(n.Data, 0o700), os.WriteFile(n.Config, text, 0o600)); err != nil {
+		err = errors.Join(err, os.MkdirAll(n.Dir, traversable), os.MkdirAll(n.Data, 0o700))
+		if err := errors.Join(err, os.WriteFile(n.Config, text, 0o600)); err != nil {
 			return err
 		}
 	}

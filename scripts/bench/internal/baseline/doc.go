@@ -9,6 +9,12 @@
 //
 // [Comet] is the same ledger as the application of a CometBFT validator.
 //
-// [Etcd] is a third system, used only to measure failovers. It is an embedded etcd that reports its status and
+// [Postgres] is the same ledger on a PostgreSQL primary and two standbys with quorum commit. Each database server has a
+// stateless front end, which verifies the signatures of its own requests and calls a stored function on the primary.
+// The function checks nonces and balances, and stores each signed transaction under its hash, so retries are
+// idempotent. The standbys only replay the log. There are no blocks, events, proofs, TLS or automatic failover.
+// postgres.sql and postgresql.conf contain the schema and the tuning.
+//
+// [Etcd] is used only to measure failovers. It is an embedded etcd that reports its status and
 // accounts through the same HTTP API.
 package baseline

@@ -17,16 +17,15 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// transfer returns the JSON of a signed transaction, which transfers 1 to each account in to.
-func transfer(chainID string, key ed25519.PrivateKey, nonce uint64, to ...[]byte) []byte {
-	payload := fmt.Appendf(nil, `{"chain_id":%q,"public_key":"%x","nonce":%d,"messages":[`, chainID, public(key), nonce)
-	for i, account := range to {
-		if i > 0 {
-			payload = append(payload, ',')
-		}
-		payload = fmt.Appendf(payload, `{"type":"transfer","to":"%x","asset":"native","amount":"1"}`, account)
-	}
-	payload = append(payload, `]}`...)
+// transferMessage returns a message that transfers an amount of the native asset.
+func transferMessage(to []byte, amount uint64) []byte {
+	return fmt.Appendf(nil, `{"type":"transfer","to":"%x","asset":"native","amount":"%d"}`, to, amount)
+}
+
+// signTx returns the JSON of a signed transaction.
+func signTx(chainID string, key ed25519.PrivateKey, nonce uint64, messages ...[]byte) []byte {
+	payload := fmt.Appendf(nil, `{"chain_id":%q,"public_key":"%x","nonce":%d,"messages":[%s]}`,
+		chainID, public(key), nonce, bytes.Join(messages, []byte(",")))
 	tx := block.SignTx(key, payload)
 	return fmt.Appendf(nil, `{"payload":%q,"signature":"%s"}`, payload, hex.EncodeToString(tx.Signature[:]))
 }

@@ -44,12 +44,12 @@ func fill(ctx context.Context, chainID string, i int, addr string, nonce uint64,
 		if first >= n {
 			return p.Nonce(), nil
 		}
-		var to [][]byte
+		var messages [][]byte
 		for k := first; k < min(end, n); k++ {
 			account := sha256.Sum256(binary.BigEndian.AppendUint64([]byte("baton bench filler "), uint64(k)))
-			to = append(to, account[:])
+			messages = append(messages, transferMessage(account[:], 1))
 		}
-		if _, err := p.transfer(ctx, to...); err != nil {
+		if _, err := p.send(ctx, messages...); err != nil {
 			return p.Nonce(), fmt.Errorf("create accounts: %w", err)
 		}
 	}

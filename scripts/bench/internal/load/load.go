@@ -92,6 +92,7 @@ type Window struct {
 	Addrs   []string `json:"addrs"` // host:port of every node's API
 	PIDs    []int    `json:"pids"`
 	Shape
+	Workload
 	// Spread makes each client send to all nodes in turn. Otherwise each client uses one node.
 	Spread bool `json:"spread"`
 	// Warm is the warm-up time before the measurement starts, and Measure is the duration of the measurement.
@@ -256,11 +257,11 @@ func (c *client) request(ahead uint64) []byte {
 	txs := make([][]byte, len(c.nonces))
 	for i, nonce := range c.nonces {
 		account := c.index*c.w.List + i
-		to := make([][]byte, c.w.Transfers)
-		for k := range to {
-			to[k] = public(c.keys[(account*len(to)+k+1)%Accounts])
+		messages := make([][]byte, c.w.Transfers)
+		for k := range messages {
+			messages[k] = c.w.message(c.keys, account, k)
 		}
-		txs[i] = transfer(c.w.ChainID, c.keys[account], nonce+ahead, to...)
+		txs[i] = signTx(c.w.ChainID, c.keys[account], nonce+ahead, messages...)
 	}
 	return request(txs...)
 }

@@ -32,11 +32,13 @@ func (p *Probe) Nonce() uint64 { return p.nonce }
 
 // Send sends one transaction and returns the time at which it was acknowledged. It retries after a 429 or 5xx response,
 // for example while the cluster has no leader.
-func (p *Probe) Send(ctx context.Context) (time.Time, error) { return p.transfer(ctx, public(p.to)) }
+func (p *Probe) Send(ctx context.Context) (time.Time, error) {
+	return p.send(ctx, transferMessage(public(p.to), 1))
+}
 
-// transfer sends one transaction that transfers 1 to each account in to.
-func (p *Probe) transfer(ctx context.Context, to ...[]byte) (time.Time, error) {
-	req := request(transfer(p.chainID, p.key, p.nonce, to...))
+// send is like Send, for a transaction with the given messages.
+func (p *Probe) send(ctx context.Context, messages ...[]byte) (time.Time, error) {
+	req := request(signTx(p.chainID, p.key, p.nonce, messages...))
 	for {
 		status, body, err := p.conn.do(req)
 		switch {

@@ -24,15 +24,13 @@ type Sample struct {
 	busy   float64   // CPU seconds used by the whole machine
 }
 
-// Read takes a sample of the given processes, this process and the whole machine.
+// Read takes a sample of the given processes, this process and the whole machine. The figures of a given process
+// include its descendants, because PostgreSQL runs a process per connection.
 func Read(pids []int) (Sample, error) {
+	children := listChildren()
 	s := Sample{At: time.Now()}
 	for _, pid := range pids {
-		used, err := ProcessTime(pid)
-		if err != nil {
-			return s, err
-		}
-		sleeps, err := threadSleeps(pid)
+		used, sleeps, err := readTree(pid, children)
 		if err != nil {
 			return s, err
 		}
@@ -47,6 +45,37 @@ func Read(pids []int) (Sample, error) {
 	var err error
 	s.busy, err = machineTime()
 	return s, err
+}
+
+// listChildren returns the child processes of each process. Not every kernel provides /proc/PID/task/TID/children.
+func listChildren() map[int][]int {
+	children := map[int][]int{}
+	dirs, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+	for _, dir := range dirs {
+		pid, _ := strconv.Atoi(filepath.Base(dir))
+		if fields, err := readStat(pid); err == nil { // the process may have exited
+			parent, _ := strconv.Atoi(fields[1])
+			children[parent] = append(children[parent], pid)
+		}
+	}
+	return children
+}
+
+// readTree returns the CPU seconds and the thread sleeps of a process and its descendants.
+func readTree(pid int, children map[int][]int) (used float64, sleeps uint64, err error) {
+	if used, err = ProcessTime(pid); err != nil {
+		return 0, 0, err
+	}
+	if sleeps, err = threadSleeps(pid); err != nil {
+		return 0, 0, err
+	}
+	for _, child := range children[pid] {
+		if childUsed, childSleeps, err := readTree(child, children); err == nil { // the child may have exited
+			used += childUsed
+			sleeps += childSleeps
+		}
+	}
+	return used, sleeps, nil
 }
 
 func seconds(ru syscall.Rusage) float64 {
@@ -80,18 +109,27 @@ func (s Sample) Since(before Sample) Use {
 	return u
 }
 
-// ProcessTime returns the CPU time of a process since its start, in seconds.
+// ProcessTime returns the CPU time of a process since its start, in seconds. It includes children that have exited.
 func ProcessTime(pid int) (float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	fields, err := readStat(pid)
 	if err != nil {
 		return 0, fmt.Errorf("CPU time of a node: %w", err)
 	}
-	// The name in parentheses may contain any character. utime and stime are the 12th and 13th fields after it.
-	f := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
-	if len(f) < 13 {
-		return 0, fmt.Errorf("/proc/%d/stat is truncated", pid)
+	return sum(fields[11:15]) // utime, stime, cutime and cstime
+}
+
+// readStat returns the fields of /proc/PID/stat that follow the name of the process.
+func readStat(pid int) ([]string, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		return nil, err
 	}
-	return sum(f[11:13])
+	// The name is in parentheses, and may contain any character.
+	fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
+	if len(fields) < 15 {
+		return nil, fmt.Errorf("/proc/%d/stat is truncated", pid)
+	}
+	return fields, nil
 }
 
 // threadSleeps returns the total number of voluntary context switches of a process's threads. It misses threads that

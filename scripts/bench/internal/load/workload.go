@@ -1,0 +1,96 @@
+package load
+
+import (
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/sim/aged"
+)
+
+// Workload selects the messages that clients send. With the zero value, each funded account always transfers 1 to the
+// same few funded accounts.
+type Workload struct {
+	// AgedAccounts, if positive, sends each transfer to a random account among the first AgedAccounts of package aged.
+	AgedAccounts int `json:"aged_accounts"`
+	// Shop replaces each transfer with the purchase of one unit from the cheapest offer. See [StockShop].
+	Shop bool `json:"shop"`
+}
+
+const (
+	// ShopAsset is the asset that the shop's clients buy.
+	ShopAsset = "gold"
+	// ShopSeller is the number of the account that offers ShopAsset. It is not one of the clients' accounts.
+	ShopSeller = Accounts
+	// ShopStock is the number of units that ShopSeller must own.
+	ShopStock = shopOffers * unitsPerOffer
+
+	shopOffers    = 4096
+	unitsPerOffer = 10_000
+	unitPrice     = 100
+)
+
+// message returns the k-th message in a transaction from the given account. keys are the keys of all funded accounts.
+func (w *Window) message(keys []ed25519.PrivateKey, account, k int) []byte {
+	switch {
+	case w.Shop:
+		return fmt.Appendf(nil, `{"type":"buy","asset":%q,"count":1,"limit":%d}`, ShopAsset, unitPrice)
+	case w.AgedAccounts > 0:
+		to := aged.Account(rand.IntN(w.AgedAccounts))
+		return transferMessage(to[:], 1)
+	}
+	return transferMessage(public(keys[w.recipient(account, k)]), 1)
+}
+
+func (w *Window) recipient(account, k int) int { return (account*w.Transfers + k + 1) % Accounts }
+
+// AddChanges adds the effect of txs transactions from one account to the changes in the funded accounts' native
+// balances.
+func (w *Window) AddChanges(changes *[Accounts]int64, account int, txs int64) {
+	for k := range w.Transfers {
+		switch {
+		case w.Shop:
+			changes[account] -= txs * unitPrice
+		case w.AgedAccounts > 0:
+			changes[account] -= txs
+		default:
+			changes[account] -= txs
+			changes[w.recipient(account, k)] += txs
+		}
+	}
+}
+
+// StockShop makes [ShopSeller] offer its stock on a new chain, through the node at addr.
+func StockShop(ctx context.Context, chainID, addr string) error {
+	offer := fmt.Appendf(nil, `{"type":"offer","asset":%q,"count":%d,"price":%d}`, ShopAsset, unitsPerOffer, unitPrice)
+	return sendAll(ctx, chainID, addr, Key(ShopSeller), 0, slices.Repeat([][]byte{offer}, shopOffers))
+}
+
+// Fund transfers amount to each of the clients' accounts, through the node at addr. nonce is the next nonce of the
+// account from.
+func Fund(ctx context.Context, chainID, addr string, from ed25519.PrivateKey, nonce, amount uint64) error {
+	var messages [][]byte
+	for i := range Accounts {
+		messages = append(messages, transferMessage(public(Key(i)), amount))
+	}
+	return sendAll(ctx, chainID, addr, from, nonce, messages)
+}
+
+// sendAll sends messages in as few transactions as possible, and waits until they are final.
+func sendAll(ctx context.Context, chainID, addr string, key ed25519.PrivateKey, nonce uint64, messages [][]byte) error {
+	c, err := dial(addr)
+	if err != nil {
+		return err
+	}
+	p := &Probe{chainID: chainID, key: key, nonce: nonce, conn: c}
+	defer p.Close()
+	for chunk := range slices.Chunk(messages, chain.MaxMessages) {
+		if _, err := p.send(ctx, chunk...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
